@@ -146,7 +146,8 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
 
     guest.line("WRITING", PATIENCE);
     roles.kill("gateway-a");
-    clock::think(OUTAGE);
+    // The guest may note the end of its last write late, which makes the pause look shorter.
+    clock::think(3 * OUTAGE);
     roles.start_again("gateway", "gateway-a");
     roles.until_ready();
     finish_writes(&mut guest, OUTAGE);
@@ -325,7 +326,9 @@ wait $write; wait $read
 put x 1 LATE-WRITE; get 0 LATE-READ
 (dd if=/tmp/x of=/dev/nbd0 bs=4k seek=2 conv=notrunc,fsync status=none 2>/dev/null && echo "LATE-FLUSH acknowledged" || echo "LATE-FLUSH failed")
 echo "WHY $(grep -c 'was served by another gateway meanwhile' /run/quoin/attach.log)"
-kill -9 $(sed -n 1p /run/quoin/attach/v.lock)
+pid=$(sed -n 1p /run/quoin/attach/v.lock)
+kill -9 $pid
+while kill -0 $pid 2>/dev/null; do :; done
 json RESTARTED quoin attach v
 hear given-back
 json RESTARTED-LATER quoin attach v

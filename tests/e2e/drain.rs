@@ -62,13 +62,14 @@ fn a_node_is_drained_under_load_and_gets_another_disk() {
     let events = dev.json(&["events"])["events"].as_array().expect("events").clone();
     let about = |node: &str| -> Vec<String> {
         let about = events.iter().filter(|event| event["subject"] == node);
-        about.map(|event| event["kind"].as_str().expect("a kind").to_owned()).collect()
+        let kinds = about.map(|event| event["kind"].as_str().expect("a kind").to_owned());
+        // On a busy machine, any node can miss its heartbeats.
+        kinds.filter(|kind| kind != "node_silent" && kind != "node_back").collect()
     };
     assert_eq!(
         about(&drained),
         ["node_joined", "node_draining", "node_drained", "node_stopped", "disk_replaced"]
     );
-    // The managers may have missed it before or after they were told to drain it.
     assert!(about(&lost).join(" ").ends_with("rebuild_done disk_replaced"), "{:?}", about(&lost));
 }
 

@@ -28,8 +28,11 @@ fn waiting_for_healthy_allows_stopping_one_machine_after_the_other() {
         for offset in 0..96 {
             nbd.write(offset << 20, &vec![n; 1 << 20]).unwrap();
         }
-        let error = times_out(&dev);
-        assert!(error.contains(&format!("node-{n}")), "{error}");
+        // So short a wait can also end before a manager has answered.
+        until("the timeout to name the node", PATIENCE, || {
+            let error = times_out(&dev);
+            if error.contains(&format!("node-{n}")) { Ok(()) } else { Err(error) }
+        });
         dev.control("start", &node).ok();
         let status = wait(&dev);
         let healths = healths(&status);

@@ -8,7 +8,7 @@ use crate::PATIENCE;
 use crate::backups::{bucket::Bucket, write};
 use quoin_e2e::processes::{self, Signal};
 use quoin_e2e::s3_proxy::Fate;
-use quoin_e2e::{Background, Dev, Roles, program, run, until};
+use quoin_e2e::{Background, Dev, Ran, Roles, program, run, until};
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -39,7 +39,7 @@ fn as_root_the_clones_of_a_group_give_a_consistent_database() {
     let mut committed = 0;
     let groups = ["one", "two", "three"].map(|name| {
         committed = database.until_more_than(committed + 30);
-        roles.quoin(&["snapshot", "create", "db-data", "db-wal", name]).ok();
+        take_group(|| roles.quoin(&["snapshot", "create", "db-data", "db-wal", name]));
         (name, committed..=database.transactions() + 4)
     });
     database.until_more_than(committed + 30);
@@ -86,7 +86,7 @@ fn as_root_a_new_cluster_runs_the_database_from_its_backup_before_the_restore_ha
     let database = Database::create([dev.nbd_address(); 2], "db");
     let mut load = database.load();
     let committed = database.until_more_than(60);
-    dev.quoin(&["snapshot", "create", "db-data", "db-wal", "monday"]).ok();
+    take_group(|| dev.quoin(&["snapshot", "create", "db-data", "db-wal", "monday"]));
     let expected = committed..=database.transactions() + 4;
     for name in VOLUMES {
         dev.quoin(&["backup", "create", &format!("{name}@monday")]).ok();
@@ -292,4 +292,13 @@ impl Drop for Mount {
         // The loop device may let go of the file only a moment later.
         umount(&["--lazy"], &self.path.with_extension("nbd"));
     }
+}
+
+/// Repeats a group that was given up, as one is if slow disks would make it pause writes for more than a second.
+fn take_group(take: impl Fn() -> Ran) {
+    let ran = until("the group to be taken", PATIENCE, || match take() {
+        ran if ran.stderr.contains("could not be taken together") => Err(ran.stderr),
+        ran => Ok(ran),
+    });
+    ran.ok();
 }

@@ -24,7 +24,7 @@ fn a_copy_finishes_although_no_snapshot_lives_long_enough_to_be_copied() {
         nodes.iter().find(|node| holders.iter().all(|replica| replica["node"] != node["id"])).unwrap();
     let process = format!("storage-{}", spare["name"].as_str().unwrap());
     let config = dev.dir().join(format!("config/{process}.toml"));
-    fs::write(&config, format!("resync_rate = '4MiB'\n{}", fs::read_to_string(&config).unwrap())).unwrap();
+    fs::write(&config, format!("resync_rate = '2MiB'\n{}", fs::read_to_string(&config).unwrap())).unwrap();
     dev.control("stop", &process).ok();
     dev.control("start", &process).ok();
     dev.until_healthy(PATIENCE);

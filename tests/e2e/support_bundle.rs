@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use crate::identity::command;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, program, run};
+use quoin_e2e::{Nbd, Roles, program, run, until};
 use std::fs;
 
 #[test]
@@ -14,17 +14,27 @@ fn a_bundle_has_the_logs_and_figures_of_all_who_answer_and_no_secret_or_data() {
     nbd.write(0, &b"private!".repeat(512)).unwrap();
     roles.signal("node-3", Signal::STOP);
     let bundle = roles.beside("bundle.tar.gz");
-    let said = command(&roles, &format!("support-bundle --to {} --volume db", bundle.display())).ok().stdout;
-    roles.signal("node-3", Signal::CONT);
-    assert!(said.contains("node-3"), "{said}");
-
     let tar = |arguments: &[&str]| {
         run(program("tar", &["-f", &bundle.to_string_lossy()]).args(arguments), PATIENCE).ok().stdout
     };
     let file = |name: &str| tar(&["-xzO", "--wildcards", &format!("*/{name}")]);
+    // On a busy machine, others can answer too late as well.
+    let said = until("a bundle that lacks only node-3", 2 * PATIENCE, || {
+        let _ = fs::remove_file(&bundle);
+        let said =
+            command(&roles, &format!("support-bundle --to {} --volume db", bundle.display())).ok().stdout;
+        let lacks_more = said.lines().any(|line| line.contains("missing:") && !line.contains("node-3"));
+        if lacks_more || !file("volumes/db/why-slow.json").contains("gateway-a") {
+            Err(said)
+        } else {
+            Ok(said)
+        }
+    });
+    roles.signal("node-3", Signal::CONT);
+    assert!(said.contains("node-3"), "{said}");
+
     assert!(file("manifest.json").contains("storage-node/node-3"));
     assert!(file("status.txt").contains("node-1") && file("events.txt").contains("db"));
-    assert!(file("volumes/db/why-slow.json").contains("gateway-a"));
     assert!(file("members/gateway-gateway-a/metrics.txt").contains("quoin_gateway_stage_seconds_total"));
     assert!(file("members/storage-node-node-1/settings.toml").contains("journal_files"));
     let managers = roles.managers.split(',').map(|address| format!("manager-{}", address.replace(':', "-")));

@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::certificates::{Authority, share_key};
-use quoin_e2e::{Nbd, Ran, Roles, pattern, program, run};
+use quoin_e2e::{Nbd, Ran, Roles, pattern, program, run, until};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -43,6 +43,14 @@ fn refusals(roles: &Roles, reason: &str) -> f64 {
     roles.metric("gateway-a", &name).unwrap()
 }
 
+/// A client can exit before the gateway has counted it.
+fn until_two_are_refused(roles: &Roles) {
+    until("both refusals to be counted", PATIENCE, || match refusals(roles, "Tls") {
+        count if count >= 2.0 => Ok(()),
+        count => Err(count.to_string()),
+    });
+}
+
 #[test]
 fn clients_with_certificates_are_served_and_no_others() {
     let mut roles = start();
@@ -78,7 +86,7 @@ fn clients_with_certificates_are_served_and_no_others() {
     let other = Authority::new(&roles.beside("other-ca"));
     fs::copy(authority.ca(), other.client("mallory", true).join("ca-cert.pem")).unwrap();
     nbdinfo(&uri(&roles.beside("other-ca/mallory"))).code(1);
-    assert!(refusals(&roles, "Tls") >= 2.0);
+    until_two_are_refused(&roles);
 }
 
 #[test]
@@ -144,7 +152,7 @@ fn clients_that_share_a_key_are_served_and_no_others() {
     ["alice", "mallory"].iter().for_each(|client| share_key(&others, client));
     nbdinfo(&uri("alice", &others)).code(1);
     nbdinfo(&uri("mallory", &others)).code(1);
-    assert!(refusals(&roles, "Tls") >= 2.0);
+    until_two_are_refused(&roles);
     nbdinfo(&format!("nbd://{address}/v")).code(1);
     // A new key works at once.
     share_key(&keys, "carol");

@@ -25,6 +25,15 @@ pub(crate) fn until_diagnosed(roles: &Roles, wanted: &Value) -> Value {
     })
 }
 
+/// Repeats a command, which leaves out members that answer late.
+#[track_caller]
+fn until_printed(roles: &Roles, line: &str, is_complete: impl Fn(&str) -> bool) {
+    until(line, PATIENCE, || {
+        let text = command(roles, line).ok().stdout;
+        if is_complete(&text) { Ok(()) } else { Err(text) }
+    });
+}
+
 #[test]
 fn slow_links_a_lost_majority_and_a_silent_gateway_are_named() {
     let mut roles = Roles::start_on_network();
@@ -36,11 +45,12 @@ fn slow_links_a_lost_majority_and_a_silent_gateway_are_named() {
     until_diagnosed(&roles, &json!({ "lagging": [{ "node": "node-2", "cause": "network" }] }));
     roles.network().set("gateway-a", "node-3", Link::round_trip(DELAY));
     until_diagnosed(&roles, &json!({ "cause": "network", "blamed_nodes": ["node-2", "node-3"] }));
-    let text = command(&roles, "volume why-slow db --last 3s").ok().stdout;
-    println!("{text}");
-    assert!(["COPY ON", "SLOWEST REQUESTS", "node-2"].iter().all(|part| text.contains(part)), "{text}");
-    let top = command(&roles, "top --once --sort latency").ok().stdout;
-    assert!(top.lines().any(|line| line.starts_with("db") && line.contains("gateway-a")), "{top}");
+    until_printed(&roles, "volume why-slow db --last 3s", |text| {
+        ["COPY ON", "SLOWEST REQUESTS", "node-2"].iter().all(|part| text.contains(part))
+    });
+    until_printed(&roles, "top --once --sort latency", |top| {
+        top.lines().any(|line| line.starts_with("db") && line.contains("gateway-a"))
+    });
     let network = "quoin_gateway_stage_seconds_total{kind=\"write\",stage=\"network\"}";
     assert!(roles.metric("gateway-a", network).unwrap() > DELAY.as_secs_f64());
     assert!(roles.metric("node-1", "quoin_storage_node_stage_waits_total{stage=\"sync\"}").unwrap() > 0.0);
@@ -74,8 +84,9 @@ fn a_limit_and_a_slow_disk_are_named() {
     let slow = roles.slow_disk(DELAY);
     roles.kill("node-3");
     until_diagnosed(&roles, &json!({ "cause": "disk", "blamed_nodes": ["node-2"] }));
-    let top = command(&roles, "top --nodes --once").ok().stdout;
-    assert!(top.lines().any(|line| line.starts_with("node-1") && line.ends_with("db")), "{top}");
+    until_printed(&roles, "top --nodes --once", |top| {
+        top.lines().any(|line| line.starts_with("node-1") && line.ends_with("db"))
+    });
     assert!(
         roles
             .metric("gateway-a", "quoin_gateway_volume_requests_total{volume=\"db\",kind=\"write\"}")

@@ -153,7 +153,10 @@ fn a_node_that_is_probed_while_it_restarts_is_neither_passed_over_nor_called_fau
         fleet.nodes[2].kill();
         fleet.run(down);
         fleet.nodes[2].start();
+        // In smaller steps than `until`, so that the volume is created right after the registration.
+        let started = fleet.managers.now();
         while fleet.nodes[2].id().is_none() {
+            assert!(fleet.managers.now().since(started) < MINUTE, "it does not register");
             fleet.run(SECOND / 10);
         }
         create(&mut fleet, "new", 3, None).unwrap();
