@@ -1,6 +1,6 @@
 # From the repository's root:
 #
-#   docker build -f deploy/Dockerfile -t localhost/quoin:0.3.0 .
+#   docker build -f deploy/Dockerfile -t localhost/quoin:0.4.0 .
 #
 # The image has the same files as that of `cargo xtask image`. The tools come from Debian 12, because newer versions
 # of mkfs turn on features that older kernels cannot mount.
