@@ -157,7 +157,7 @@ impl Caller {
     }
 
     /// Whether it may read a snapshot of this volume. A gateway may if it could attach the volume, or needs the snapshot
-    /// for one that it has.
+    /// for one that it has. Any gateway may read a snapshot with a hold, which is all that a `ReadOnlyMany` claim is.
     pub(super) fn may_read(
         &self,
         volume: VolumeId,
@@ -172,7 +172,8 @@ impl Caller {
         let inherits = |own: &Volume| own.source.is_some_and(|source| source.snapshot == snapshot);
         // A retained volume cannot be attached, whatever it allowed before.
         let is_admitted = volume.access.admits(&gateway) && volume.retained.is_none();
-        if is_admitted || state.volumes_attached_to(&gateway).any(inherits) {
+        let is_held = volume.snapshot(snapshot).is_some_and(|snapshot| !snapshot.holds.is_empty());
+        if is_admitted || is_held || state.volumes_attached_to(&gateway).any(inherits) {
             return Ok(());
         }
         let message = format!(
@@ -180,7 +181,8 @@ impl Caller {
             volume.name
         );
         Err(Refused {
-            hint: "make a clone of the snapshot, or use `quoin snapshot export`".to_owned(),
+            hint: "clone or export the snapshot, or let all gateways read it with `quoin snapshot hold`"
+                .to_owned(),
             ..denied("not_published", message)
         })
     }
