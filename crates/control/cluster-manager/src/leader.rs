@@ -34,7 +34,7 @@ impl Leader {
         if term == self.term {
             return self.live.advance(now);
         }
-        let live = Live::new(self.live.interval(), now, stored_time());
+        let live = Live::new(self.live.interval(), now, stored_time()).in_term(term.unwrap_or_default());
         *self = Self { term, live, duties: Duties::new(self.duties.replace_after()) };
     }
 

@@ -155,6 +155,7 @@ impl View<'_> {
         report: Option<&AttachmentReport>,
     ) {
         let gateway = &stored.gateway;
+        message.applied_revision = self.live.applied_revision(gateway);
         if let Some(last) = self.live.gateways().get(gateway) {
             message.machine.clone_from(&last.machine);
         }

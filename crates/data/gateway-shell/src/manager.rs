@@ -169,6 +169,7 @@ async fn heartbeats(gateway: Rc<Gateway>) {
         match shell.managers.heartbeat(shell.config.heartbeat_interval, call).await {
             Ok(reply) => {
                 shell.control.borrow_mut().on_heartbeat_reply(&reply);
+                report_if_urgent(shell);
                 let orders = shell.control.borrow_mut().take_key_orders(&reply);
                 orders.into_iter().for_each(|order| keys::begin_order(shell, order));
                 if reply.known {
@@ -234,6 +235,10 @@ pub(super) fn take_view(shell: &Rc<Shell>, view: &v1::GatewayView) {
     for volume in shell.event(|core, now| shell.control.borrow_mut().on_view(core, view, now)) {
         iscsi::hand_over(shell, volume);
     }
+    report_if_urgent(shell);
+}
+
+fn report_if_urgent(shell: &Shell) {
     if shell.control.borrow().has_urgent_news() {
         shell.has_urgent_news.notify_one();
     }

@@ -115,4 +115,11 @@ impl v1::Volume {
     pub fn silent_gateway(&self) -> Option<&str> {
         self.attachment.as_ref().filter(|at| at.silent && !at.steward).map(|at| at.gateway.as_str())
     }
+
+    /// The gateway that has the volume for clients, if it does not report, or has yet to apply this revision of it.
+    pub fn gateway_behind(&self, revision: u64) -> Option<&str> {
+        let attachment = self.attachment.as_ref().filter(|at| !at.steward)?;
+        let lags = attachment.applied_revision.is_some_and(|applied| applied < revision);
+        (attachment.silent || lags).then_some(&attachment.gateway)
+    }
 }

@@ -9,7 +9,7 @@ use quoin_cluster::State;
 use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::GatewayWatch;
 use quoin_types::{GatewayId, Moment, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Whether a gateway runs.
@@ -35,6 +35,10 @@ pub struct Gateway {
     pub held_back_ms: u64,
     /// Whether its watch delivers nothing, although its heartbeats arrive.
     pub is_watch_stalled: bool,
+    /// How long views take to reach it.
+    pub view_delay: Duration,
+    /// How long its heartbeats take to reach the managers.
+    pub heartbeat_delay: Duration,
     /// Whether it gives up its pauses for groups of snapshots before the release (rule N8).
     pub is_impatient: bool,
     /// The nodes that it cannot reach, although others can.
@@ -52,6 +56,9 @@ pub struct Gateway {
     pending: Option<Ticket>,
     /// Its heartbeat, with the reports that were sent last.
     heartbeat: v1::GatewayHeartbeatRequest,
+    /// The messages that are on their way, each with the time when it was sent.
+    views: VecDeque<(Moment, v1::GatewayView)>,
+    heartbeats: VecDeque<(Moment, v1::GatewayHeartbeatRequest)>,
     watch: GatewayWatch,
     whole: v1::GatewayView,
     volumes: BTreeMap<u64, Served>,
@@ -100,6 +107,10 @@ impl Gateway {
             knows_limits: true,
             held_back_ms: 0,
             is_watch_stalled: false,
+            view_delay: Duration::ZERO,
+            heartbeat_delay: Duration::ZERO,
+            views: VecDeque::new(),
+            heartbeats: VecDeque::new(),
             is_impatient: false,
             cut_off_from: BTreeSet::new(),
             failed: BTreeSet::new(),
@@ -118,6 +129,7 @@ impl Gateway {
                 probes: true,
                 knows_sources: true,
                 knows_encryption: true,
+                seen: Some(v1::Seen::default()),
                 ..Default::default()
             },
             whole: v1::GatewayView::default(),
@@ -175,6 +187,11 @@ impl Gateway {
         self.heartbeat.knows_encryption = knows_encryption;
     }
 
+    /// From now on it reports as a version that does not say which views and replies it has received.
+    pub fn stop_confirming(&mut self) {
+        self.heartbeat.seen = None;
+    }
+
     /// The request that it makes when an initiator logs in.
     pub fn log_in(&self, volume_id: u64, take_over_epoch: Option<u64>) -> Request {
         let (gateway, instance) = (self.heartbeat.gateway.clone(), self.heartbeat.instance.clone());
@@ -197,7 +214,7 @@ impl Gateway {
         self.life != Life::Dead && self.heartbeat.instance == process
     }
 
-    pub(crate) fn step(&mut self, managers: &mut Managers, obstacles: &Obstacles, is_due: bool) {
+    pub(crate) fn step(&mut self, managers: &mut Managers, obstacles: &Obstacles, mut is_due: bool) {
         if self.life != Life::Running {
             return;
         }
@@ -209,62 +226,82 @@ impl Gateway {
                 let error = if is_closed { "no answer" } else { "" }.to_owned();
                 v1::ProbeResult { node, address, error, start_count }
             };
+            self.heartbeat.seen.iter_mut().for_each(|seen| seen.reply = reply.stamp);
+            is_due |= reply.report_again;
             self.heartbeat.probed = reply.probe.into_iter().map(result).collect();
             self.heartbeat.key_results =
                 reply.key_orders.iter().filter_map(|order| self.keys.answer(order)).collect();
         }
-        if !self.is_watch_stalled
-            && let Some(news) = managers.watch(|state| self.watch.next(state))
+        self.follow_watch(managers);
+        let now = managers.now();
+        if is_due {
+            self.report(obstacles, now);
+        }
+        while let Some((_, heartbeat)) =
+            self.heartbeats.pop_front_if(|(sent, _)| now.since(*sent) >= self.heartbeat_delay)
         {
-            self.see(&news, &managers.leader().state(), managers.now());
+            self.pending = Some(managers.heartbeat(&heartbeat, Request::GatewayHeartbeat));
+        }
+    }
+
+    fn follow_watch(&mut self, managers: &mut Managers) {
+        let now = managers.now();
+        if !self.is_watch_stalled {
+            self.views.extend(managers.watch(|state| self.watch.next(state)).map(|news| (now, news)));
+        }
+        while let Some((sent, news)) =
+            self.views.pop_front_if(|(sent, _)| now.since(*sent) >= self.view_delay)
+        {
+            self.see(&news, &managers.leader().state(), now);
+            self.heartbeat.seen.iter_mut().for_each(|seen| seen.view_revision = news.revision);
             if self.layout.checks_watches {
                 self.whole.update(news);
-                assert_eq!(
-                    self.whole,
-                    managers.leader().gateway_view(&GatewayId(self.heartbeat.gateway.clone()))
-                );
-            }
-        }
-        if is_due {
-            let obstacles = Obstacles { closed: &obstacles.closed | &self.cut_off_from, ..obstacles.clone() };
-            if self.obstacles != obstacles {
-                self.obstacles = obstacles;
-                self.volumes.values_mut().for_each(|served| served.report = None);
-            }
-            self.heartbeat.attachments = self
-                .volumes
-                .iter_mut()
-                .map(|(id, served)| {
-                    served.report(*id, &self.obstacles, self.layout.copy_time, managers.now())
-                })
-                .collect();
-            self.heartbeat.knows_limits = self.knows_limits;
-            for report in &mut self.heartbeat.attachments {
-                (report.held_back_ms, report.at_limit) = (self.held_back_ms, self.held_back_ms > 0);
-            }
-            if self.is_idle {
-                self.heartbeat.attachments.iter_mut().for_each(|report| report.clients = 0);
-            }
-            for (served, report) in self.volumes.values_mut().zip(&mut self.heartbeat.attachments) {
-                let since = served.unchanged_since.or(served.taken.first().copied());
-                served.unchanged_since = since.filter(|_| report.clients == 0);
-                report.unchanged_since = served.unchanged_since.unwrap_or_default();
-            }
-            if !self.heartbeat.iscsi_addresses.is_empty() {
-                for report in &mut self.heartbeat.attachments {
-                    report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
+                if sent == now {
+                    let name = GatewayId(self.heartbeat.gateway.clone());
+                    assert_eq!(self.whole, managers.leader().gateway_view(&name));
                 }
             }
-            for (served, report) in self.volumes.values().zip(&mut self.heartbeat.attachments) {
-                let fill_time =
-                    Some(self.layout.copy_time).filter(|_| !self.stalled_fills.contains(&report.volume));
-                served.work.report(report, fill_time, &self.keys, managers.now());
-                report.exclusive &= !self.awaits_leases;
-            }
-            self.pending = Some(managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat));
-            self.heartbeat.probed.clear();
-            self.heartbeat.key_results.clear();
         }
+    }
+
+    /// Sends a heartbeat on its way.
+    fn report(&mut self, obstacles: &Obstacles, now: Moment) {
+        let obstacles = Obstacles { closed: &obstacles.closed | &self.cut_off_from, ..obstacles.clone() };
+        if self.obstacles != obstacles {
+            self.obstacles = obstacles;
+            self.volumes.values_mut().for_each(|served| served.report = None);
+        }
+        self.heartbeat.attachments = self
+            .volumes
+            .iter_mut()
+            .map(|(id, served)| served.report(*id, &self.obstacles, self.layout.copy_time, now))
+            .collect();
+        self.heartbeat.knows_limits = self.knows_limits;
+        for report in &mut self.heartbeat.attachments {
+            (report.held_back_ms, report.at_limit) = (self.held_back_ms, self.held_back_ms > 0);
+        }
+        if self.is_idle {
+            self.heartbeat.attachments.iter_mut().for_each(|report| report.clients = 0);
+        }
+        for (served, report) in self.volumes.values_mut().zip(&mut self.heartbeat.attachments) {
+            let since = served.unchanged_since.or(served.taken.first().copied());
+            served.unchanged_since = since.filter(|_| report.clients == 0);
+            report.unchanged_since = served.unchanged_since.unwrap_or_default();
+        }
+        if !self.heartbeat.iscsi_addresses.is_empty() {
+            for report in &mut self.heartbeat.attachments {
+                report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
+            }
+        }
+        for (served, report) in self.volumes.values().zip(&mut self.heartbeat.attachments) {
+            let fill_time =
+                Some(self.layout.copy_time).filter(|_| !self.stalled_fills.contains(&report.volume));
+            served.work.report(report, fill_time, &self.keys, now);
+            report.exclusive &= !self.awaits_leases;
+        }
+        self.heartbeats.push_back((now, self.heartbeat.clone()));
+        self.heartbeat.probed.clear();
+        self.heartbeat.key_results.clear();
     }
 
     fn see(&mut self, news: &v1::GatewayView, state: &State, now: Moment) {

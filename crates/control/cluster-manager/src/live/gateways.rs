@@ -1,5 +1,6 @@
 //! What gateways reported recently, and who uses which volume.
 
+use super::seen::Seen;
 use super::{AttachmentReport, Live, Presence};
 use quoin_api::v1;
 use quoin_cluster::{ClusterTime, Command, State, Volume};
@@ -37,6 +38,10 @@ pub(crate) struct GatewayReport {
     pub(crate) knows_groups: bool,
     /// Whether it is new enough to probe storage nodes.
     pub(crate) probes: bool,
+    /// Missing if the gateway is older than 0.4.0.
+    pub(super) seen: Option<Seen>,
+    /// A request waits for a report that is made after this moment.
+    pub(super) wanted_after: Option<ClusterTime>,
     pub(crate) attachments: BTreeMap<VolumeId, AttachmentReport>,
     /// The volumes with a replica that is not in sync, so that duties need not search all the others.
     behind: Vec<VolumeId>,
@@ -102,6 +107,8 @@ impl Live {
             knows_encryption: heartbeat.knows_encryption,
             knows_groups: heartbeat.knows_groups,
             probes: heartbeat.probes,
+            seen: heartbeat.seen.map(|seen| self.read_seen(seen)),
+            wanted_after: before.and_then(|known| known.wanted_after),
             behind: attachments
                 .iter()
                 .filter(|(_, report)| report.has_any_behind())
@@ -247,18 +254,8 @@ impl Live {
         if self.gateway_presence(&gateway) == Presence::Unreachable {
             return Some(InUse::Silent { gateway });
         }
-        let is_current = self.gateway_has_reported_since(&gateway, attachment.instance, requested_at);
-        self.in_use(volume, None).or((!is_current).then_some(InUse::NotKnownYet { gateway }))
-    }
-
-    /// Whether a gateway's process has reported after a moment.
-    pub(crate) fn gateway_has_reported_since(
-        &self,
-        gateway: &GatewayId,
-        process: InstanceId,
-        since: ClusterTime,
-    ) -> bool {
-        self.gateways.get(gateway).is_some_and(|report| report.instance == process && report.at > since)
+        let is_outdated = self.is_report_newer(volume, requested_at) == Some(false);
+        self.in_use(volume, None).or(is_outdated.then_some(InUse::NotKnownYet { gateway }))
     }
 
     /// Whether taking a volume away would hurt clients: another gateway that is alive has some. A steward has none.

@@ -18,6 +18,7 @@ mod nodes;
 mod refusals;
 mod report;
 mod restarts;
+mod seen;
 mod space;
 mod upgrade;
 
@@ -28,6 +29,7 @@ pub(crate) use movers::{Looked, MOVERS_MAX, MoverReport, Reach};
 pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
 pub(crate) use nodes::{Liveness, NodeReport};
 pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
+pub(crate) use seen::AwaitedView;
 
 use arrivals::Arrival;
 use filesystems::Filesystems;
@@ -72,6 +74,8 @@ pub(crate) struct Surroundings {
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     interval: Duration,
+    /// The term of raft in which this member leads.
+    term: u64,
     /// When this member began to lead.
     since: ClusterTime,
     /// How long it has run since then, without pauses.
@@ -103,6 +107,11 @@ impl Live {
     /// For a leader that begins `now`, and continues cluster time from `since`.
     pub(crate) fn new(interval: Duration, now: Moment, since: ClusterTime) -> Self {
         Self { interval, since, advanced_at: now, ..Self::default() }
+    }
+
+    /// The same, for a leader of this term.
+    pub(crate) fn in_term(self, term: u64) -> Self {
+        Self { term, ..self }
     }
 
     /// Advances the clock. A leader checks for work several times per heartbeat, so a longer gap means that its machine

@@ -1,32 +1,38 @@
 //! Requests in progress, and the leader's own work: carries out each decision, then asks for the next one.
 
 use super::Member;
+use super::access::Audience;
 use super::admission::OWN_TICKET;
 use super::refused::Refused;
 use super::request::{Answer, Call, Effect, Reply, Ticket};
-use super::step::{Context, Next, Step, Trigger, Until, check_format};
+use super::step::{Context, Next, Step, TIME_TO_ANSWER, Trigger, Until, check_format};
 use crate::duties::CHECKS_PER_HEARTBEAT;
 use crate::leader::Leader;
-use crate::live::Surroundings;
+use crate::live::{AwaitedView, Surroundings};
 use crate::raft::{RaftAnswer, Token};
 use quoin_cluster::commands::{BeginChange, ChangeHealth, InitCluster};
-use quoin_cluster::{Cause, Command, Proposal, RequestId, State};
-use quoin_types::{ClusterId, Moment};
+use quoin_cluster::{Cause, Command, Outcome, Proposal, RequestId, State};
+use quoin_types::{ClusterId, Moment, VolumeId};
+use std::collections::BTreeSet;
 
 /// A request in progress.
 pub(super) struct Job {
     call: Call,
     /// Whether its handler has been told that its command was carried out.
     is_applied: bool,
+    /// See [`Context::changed`].
+    changed: BTreeSet<VolumeId>,
 }
 
 /// What a request waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Debug)]
 pub(super) enum Stage {
     /// An answer from raft.
     Raft(Token),
     /// Something to happen.
     Until(Until),
+    /// Gateways to apply its change. Then it gets this reply.
+    Gateways(Vec<AwaitedView>, Box<Reply>),
 }
 
 /// Who waits for an answer from raft.
@@ -39,7 +45,12 @@ pub(super) enum Waiter {
 impl Member {
     /// Starts a request.
     pub(super) fn begin(&mut self, ticket: Ticket, call: Call, now: Moment) {
-        self.proceed(ticket, Job { call, is_applied: false }, Trigger::Arrived, now);
+        self.proceed(
+            ticket,
+            Job { call, is_applied: false, changed: BTreeSet::new() },
+            Trigger::Arrived,
+            now,
+        );
         // The request may have reported what others wait for.
         self.must_recheck = true;
     }
@@ -47,7 +58,7 @@ impl Member {
     /// Decides the next step of a request, and does it.
     fn proceed(&mut self, ticket: Ticket, mut job: Job, trigger: Trigger, now: Moment) {
         let next = self.decide(&mut job, trigger, now);
-        match next.and_then(|step| self.carry_out(ticket, &job.call, step, now)) {
+        match next.and_then(|step| self.carry_out(ticket, &job, step, now)) {
             Ok(Some(stage)) => drop(self.jobs.insert(ticket, (job, stage))),
             Ok(None) => {}
             Err(refused) => self.answer(ticket, Answer::Refused(refused)),
@@ -58,15 +69,16 @@ impl Member {
     fn carry_out(
         &mut self,
         ticket: Ticket,
-        call: &Call,
+        Job { call, changed, .. }: &Job,
         step: Step<Reply>,
         now: Moment,
     ) -> Result<Option<Stage>, Refused> {
         let waiter = Waiter::Job(ticket);
         let token = match step {
             Step::Answer(reply) => {
-                self.answer(ticket, Answer::Reply(reply));
-                return Ok(None);
+                let awaited = |id| self.view(now, |view| view.live.awaited_views(view.state, id));
+                let awaited = changed.iter().copied().flat_map(awaited).collect();
+                return Ok(self.reply_after(awaited, ticket, call, reply, now));
             }
             Step::Wait(until) if call.deadline > now => return Ok(Some(Stage::Until(until))),
             Step::Wait(_) | Step::TryAgain => {
@@ -105,6 +117,24 @@ impl Member {
         Ok(Some(Stage::Raft(token)))
     }
 
+    /// Replies once gateways have applied these views, so that the next client sees the change. If time runs out first,
+    /// the change is still recorded, and callers can follow the attachment's `applied_revision`.
+    fn reply_after(
+        &mut self,
+        mut awaited: Vec<AwaitedView>,
+        ticket: Ticket,
+        call: &Call,
+        reply: Reply,
+        now: Moment,
+    ) -> Option<Stage> {
+        awaited.retain(|view| self.shared.leader(now).live.is_pending(view));
+        if !awaited.is_empty() && call.deadline.since(now) > TIME_TO_ANSWER {
+            return Some(Stage::Gateways(awaited, Box::new(reply)));
+        }
+        self.answer(ticket, Answer::Reply(reply));
+        None
+    }
+
     fn decide(&mut self, job: &mut Job, trigger: Trigger, now: Moment) -> Next<Reply> {
         let mut leader = self.shared.leader(now);
         let Leader { live, duties, .. } = &mut *leader;
@@ -112,8 +142,15 @@ impl Member {
         // A repeated request must not be planned again: the plan would meet its own effects.
         let outcome = state.answer_to(job.call.request_id).filter(|_| !job.is_applied);
         job.is_applied |= outcome.is_some();
+        let trigger = outcome.map_or(trigger, |outcome| Trigger::Applied(Ok(outcome)));
+        if let Trigger::Applied(Ok(Outcome::Volume(volume))) = trigger
+            && matches!(job.call.request.audience(), Audience::Admins | Audience::Controllers)
+        {
+            job.changed.insert(volume);
+        }
         let mut context = Context {
-            trigger: outcome.map_or(trigger, |outcome| Trigger::Applied(Ok(outcome))),
+            trigger,
+            changed: &mut job.changed,
             request_id: job.call.request_id,
             caller: &job.call.caller,
             id: self.identity.member.unwrap_or_default(),
@@ -202,12 +239,17 @@ impl Member {
         }
         self.checked_revision = revision;
         let is_due =
-            |(job, stage): &(Job, Stage)| matches!(stage, Stage::Until(_)) || job.call.deadline <= now;
+            |(job, stage): &(Job, Stage)| !matches!(stage, Stage::Raft(_)) || job.call.deadline <= now;
         let due: Vec<Ticket> =
             self.jobs.iter().filter(|(_, job)| is_due(job)).map(|(ticket, _)| *ticket).collect();
         for ticket in due {
             match self.jobs.remove(&ticket) {
                 Some((job, Stage::Until(until))) => self.proceed(ticket, job, Trigger::Recheck(until), now),
+                Some((job, Stage::Gateways(awaited, reply))) => {
+                    if let Some(stage) = self.reply_after(awaited, ticket, &job.call, *reply, now) {
+                        self.jobs.insert(ticket, (job, stage));
+                    }
+                }
                 Some((_, Stage::Raft(token))) => {
                     self.waiters.remove(&token);
                     self.answer_try_again(ticket);

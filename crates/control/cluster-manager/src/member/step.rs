@@ -14,6 +14,7 @@ use crate::raft::{Consensus, MemberChange};
 use crate::view::View;
 use quoin_cluster::{ClusterTime, Command, Format, Manager, Outcome, Refusal, RefusalKind, RequestId, State};
 use quoin_types::{Moment, NodeId, SnapshotId, VolumeId};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How much of a request's time is reserved for answering.
@@ -38,7 +39,7 @@ pub(super) enum Trigger {
 /// What must happen next to a request whose reply is an `R`.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Step<R> {
-    /// Answer the request.
+    /// Answer the request, once gateways have applied what it has [changed](Context::changed).
     Answer(R),
     /// Continue when this member is [`Trigger::Current`].
     Read,
@@ -86,7 +87,7 @@ impl<R> Step<R> {
 pub(super) enum Until {
     /// Enough is known to decide.
     Decidable,
-    /// A volume's gateway has reported after this moment.
+    /// A volume's gateway has made a report after this moment.
     Reported(ClusterTime),
     /// A volume's replicas exist.
     Created(VolumeId),
@@ -127,6 +128,9 @@ pub(super) struct Context<'a> {
     pub(super) unix_ms: u64,
     /// How much time the request has left.
     pub(super) left: Duration,
+    /// The volumes that an operator's request has changed. Its answer waits for their gateways. A handler only adds
+    /// those that its command does not name in an [`Outcome::Volume`].
+    pub(super) changed: &'a mut BTreeSet<VolumeId>,
     /// Set if the leader's own work should be done at once.
     pub(super) hurry: bool,
     /// Set to an address to find out who is there.

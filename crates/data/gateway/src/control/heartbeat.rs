@@ -26,11 +26,23 @@ pub(super) struct Heartbeats {
     sent: Vec<Outline>,
     sent_at: Option<Moment>,
     next_check: Moment,
-    /// Whether a view with a group of snapshots has come since the last check, or a key order has been carried out.
+    /// Whether a view with a group of snapshots has come since the last check, a key order has been carried out, or the
+    /// managers have asked for a report.
     pub(super) is_urgent: bool,
     name: NameClaim,
     /// Whether all managers understand packed reports.
     may_pack: bool,
+    seen: v1::Seen,
+}
+
+impl Heartbeats {
+    /// The command that has caused a view waits for a heartbeat that names it. The other shards get the view before they
+    /// are asked for their reports, so that heartbeat speaks for them, too.
+    pub(super) fn view_applied(&mut self, revision: u64) {
+        if std::mem::replace(&mut self.seen.view_revision, revision) != revision {
+            self.sent_at = None;
+        }
+    }
 }
 
 /// Whether the managers let this gateway use its name. Another gateway may have the same one.
@@ -99,7 +111,7 @@ impl Control {
     }
 
     /// Whether to call [`Control::heartbeat`] at once, even if the core is busy, because clients of other gateways may be
-    /// waiting for the news (rule N8). Ask after each view.
+    /// waiting for the news (rule N8). Ask after each view, and after each reply to a heartbeat.
     pub fn has_urgent_news(&self) -> bool {
         self.heartbeats.is_urgent
     }
@@ -191,6 +203,11 @@ impl Control {
     /// Takes the managers' reply to a heartbeat. If they refuse the gateway's name, each heartbeat asks for it again.
     pub fn on_heartbeat_reply(&mut self, reply: &v1::HeartbeatReply) {
         let (state, reason) = (&mut self.heartbeats, &reply.refused);
+        state.seen.reply = reply.stamp;
+        if reply.report_again {
+            state.sent_at = None;
+            state.is_urgent = true;
+        }
         if reply.known {
             (state.name, state.may_pack) = (NameClaim::Granted, reply.takes_packed);
         } else if reason.is_empty() {
@@ -222,6 +239,7 @@ impl Control {
             knows_groups: true,
             knows_sources: true,
             knows_encryption: true,
+            seen: Some(self.heartbeats.seen),
             ..Default::default()
         }
     }

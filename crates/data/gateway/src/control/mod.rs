@@ -102,6 +102,7 @@ impl Control {
             }
         }
         core.on_view(&converted, now);
+        self.heartbeats.view_applied(view.revision);
         core.keep_grants(&view.volumes.iter().map(|volume| VolumeId(volume.id)).collect());
         convert::hand_overs(view)
             .filter(|(id, epoch)| self.attached(*id).is_some_and(|own| own.epoch == *epoch))

@@ -265,7 +265,7 @@ pub(super) async fn modify(
             durability: durability.into(),
             ..Default::default()
         };
-        ask!(managers, modify_volume, change).await?;
+        volume = ask!(managers, modify_volume, change).await?;
     }
     if limits != volume.io_limits() {
         volume = limit(&managers, Some(handle.into()), &wanted).await?;
@@ -276,8 +276,9 @@ pub(super) async fn modify(
         volume = handle.get(&managers).await?;
     }
     let concerns_gateway = wanted.durability.is_some() || wanted.limits != Default::default();
-    while concerns_gateway && volume.silent_gateway().is_some() {
-        deadline.pause("the volume's gateway is not reporting, so it may not know the new settings").await?;
+    let changed = volume.revision;
+    while concerns_gateway && volume.gateway_behind(changed).is_some() {
+        deadline.pause("the volume's gateway has not reported that it uses the new settings").await?;
         volume = handle.get(&managers).await?;
     }
     Ok(ControllerModifyVolumeResponse {})

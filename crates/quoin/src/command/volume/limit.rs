@@ -1,6 +1,6 @@
 //! `quoin volume limit`, and the flags that it shares with `quoin volume create`.
 
-use super::lookup;
+use super::{applied, lookup};
 use crate::client::{Client, Cluster};
 use crate::failure::Failure;
 use crate::units::duration::Period;
@@ -62,13 +62,7 @@ pub(crate) async fn run(client: &Client, args: LimitArgs) -> Result<Report, Fail
         change: Some(if args.none { none } else { args.limits.change() }.into()),
     };
     let volume = client.ask(Cluster::limit_volume, request).await?;
-    if let Some(gateway) = volume.silent_gateway() {
-        let message = format!(
-            "the change is recorded, but gateway {gateway} is not reporting, and may still use the previous limits"
-        );
-        return Err(Failure::unavailable(message)
-            .hint("the gateway will apply it when it reaches the managers again"));
-    }
+    applied::check(client, &volume, "limits").await?;
     if let Some(old) = volume.attachment.as_ref().filter(|attachment| attachment.ignores_limits) {
         let message =
             format!("the limits are recorded, but gateway {} is too old to enforce them", old.gateway);

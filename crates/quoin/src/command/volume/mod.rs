@@ -1,6 +1,7 @@
 //! `quoin volume`.
 
 mod abort_change;
+mod applied;
 mod change;
 mod clear_reservations;
 pub(super) mod create;

@@ -1,7 +1,7 @@
 //! `quoin volume resize`.
 
-use super::lookup;
 use super::size::{size_text, whole_blocks};
+use super::{applied, lookup};
 use crate::client::{Client, Cluster};
 use crate::command::node;
 use crate::command::wait::wait_until;
@@ -40,7 +40,7 @@ pub(crate) async fn run(client: &Client, args: ResizeArgs) -> Result<Report, Fai
     // Somebody else may have made it larger still.
     let requested = if volume.size_bytes == size.0 { args.size } else { Size(volume.size_bytes) };
     let mut text = format!("resized {} to {}\n", volume.name, size_text(requested, Size(volume.size_bytes)));
-    if let Some(gateway) = volume.silent_gateway() {
+    if let Some(gateway) = applied::gateway_behind(client, &volume).await? {
         text +=
             &format!("its clients will see the new size when gateway {gateway} reaches the managers again\n");
     }

@@ -1,6 +1,6 @@
 //! `quoin volume set`.
 
-use super::{forget_source, lookup};
+use super::{applied, forget_source, lookup};
 use crate::client::{Client, Cluster};
 use crate::command::{labels, policy};
 use crate::failure::Failure;
@@ -54,12 +54,8 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         volume: Some(lookup::get(client, &args.name).await?.reference()),
     };
     let volume = client.ask(Cluster::modify_volume, request).await?;
-    if let Some(gateway) = volume.silent_gateway().filter(|_| args.durability.is_some()) {
-        let message = format!(
-            "the change is recorded, but gateway {gateway} is not reporting, and may still use the previous durability"
-        );
-        return Err(Failure::unavailable(message)
-            .hint("the gateway will apply it when it reaches the managers again"));
+    if args.durability.is_some() {
+        applied::check(client, &volume, "durability").await?;
     }
     Ok(Report::new(format!("changed {}\n", args.name), json::Volume::from(&volume)))
 }

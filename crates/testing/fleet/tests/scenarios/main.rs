@@ -6,6 +6,7 @@ mod backups;
 mod balance;
 mod clones;
 mod consensus;
+mod delays;
 mod deletion;
 mod drills;
 mod encryption;

@@ -198,6 +198,8 @@ pub(crate) fn heartbeat(
             probe: cx.duties.probes.take_assigned(&GatewayId(request.gateway.clone())),
             key_orders: cx.live.key_orders_for(&GatewayId(request.gateway.clone())),
             questions: cx.live.questions_for(Role::Gateway, &request.gateway),
+            stamp: Some(cx.live.stamp()),
+            report_again: cx.live.wants_report(&GatewayId(request.gateway.clone())),
             ..heartbeat_reply(cx)
         })),
     }

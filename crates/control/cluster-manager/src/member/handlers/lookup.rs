@@ -96,19 +96,18 @@ pub(super) fn changed_volume(outcome: Outcome, cx: &Context<'_>) -> Result<v1::V
 pub(super) fn until_unused<R>(
     volume: &Volume,
     hint: &str,
-    cx: &Context<'_>,
+    cx: &mut Context<'_>,
 ) -> Result<Option<Step<R>>, Refused> {
     let since = if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.live.now() };
     let Some(in_use) = cx.live.may_be_in_use(volume, since) else { return Ok(None) };
     let is_settled = match &in_use {
         InUse::NotKnownYet { .. } => false,
         // In a script, clients leave just before the request. A report that was on its way then still has them.
-        InUse::Clients { gateway, .. } => volume.serving().is_some_and(|held| {
-            cx.live.gateway_has_reported_since(gateway, held.instance, since.after(cx.live.interval() / 2))
-        }),
+        InUse::Clients { .. } => cx.live.is_report_newer(volume, since) == Some(true),
         InUse::Silent { .. } => true,
     };
     if !is_settled && cx.has_time_for(TIME_TO_ANSWER) {
+        cx.live.want_report(volume, since);
         return Ok(Some(Step::Wait(Until::Reported(since))));
     }
     Err(volume_in_use(&volume.name, &in_use, hint))
@@ -119,7 +118,7 @@ pub(super) fn until_unused<R>(
 pub(super) fn until_closed<R>(
     volume: &Volume,
     hint: &str,
-    cx: &Context<'_>,
+    cx: &mut Context<'_>,
 ) -> Result<Option<Step<R>>, Refused> {
     if let Some(wait) = until_unused(volume, hint, cx)? {
         return Ok(Some(wait));

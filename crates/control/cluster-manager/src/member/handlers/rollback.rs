@@ -27,7 +27,7 @@ pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> 
     }
 }
 
-fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackReply> {
+fn plan(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
     check_upgraded(cx)?;
     if request.backup.is_some() {
         return plan_restore(request, cx);
@@ -56,7 +56,7 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
 }
 
 /// Even a plan pins the backup, because only then is its size and its key known.
-fn plan_restore(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackReply> {
+fn plan_restore(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
     let volume = match request.to.as_slice() {
         [to] if to.id == 0 && to.name.is_empty() => owner_of(cx.state, to)?,
         _ => return Err(Refused::invalid("a rollback to a backup takes one volume, and no snapshot")),
@@ -88,7 +88,7 @@ fn propose(
     command: Command,
     parts: &[Part<'_>],
     request: &v1::RollBackRequest,
-    cx: &Context<'_>,
+    cx: &mut Context<'_>,
 ) -> Next<v1::RollBackReply> {
     let (mut needs, mut volumes) = (BTreeMap::new(), Vec::new());
     for Part { volume, to, growth } in parts {
@@ -107,10 +107,15 @@ fn propose(
     if !request.despite_space {
         check_room(&needs, cx)?;
     }
+    // The gateways of all volumes are asked at once.
+    let mut wait = None;
     for Part { volume, .. } in parts {
-        if let Some(wait) = until_unused(volume, "unmount it, and disconnect its clients first", cx)? {
-            return Ok(wait);
-        }
+        wait = wait.or(until_unused(volume, "unmount it, and disconnect its clients first", cx)?);
+    }
+    if let Some(wait) = wait {
+        return Ok(wait);
+    }
+    for Part { volume, .. } in parts {
         // Without a steward, the volume would admit no clients for good.
         if !has_gateway(volume, cx)? {
             return Ok(Step::Wait(Until::Decidable));
@@ -161,6 +166,7 @@ fn until_done(
     if !done && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::RolledBack(id)));
     }
+    cx.changed.extend(volumes.iter().map(|volume| volume.id));
     let report = |(volume, to): (&Volume, &v1::SnapshotRef)| {
         let mark_name = undone_by(cx.state, volume, id).unwrap_or_default().to_owned();
         let to = snapshot_referred_to(cx.state, Some(to)).ok().map(|(_, to)| to.to_message());

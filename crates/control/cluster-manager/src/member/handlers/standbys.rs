@@ -169,7 +169,7 @@ fn unless_busy<R>(checked: Result<(), Refusal>, cx: &Context<'_>) -> Result<Opti
 fn until_snapshot_is_possible<R>(
     volume: &Volume,
     checked: Result<(), Refusal>,
-    cx: &Context<'_>,
+    cx: &mut Context<'_>,
 ) -> Result<Option<Step<R>>, Refused> {
     if let Some(wait) = unless_busy(checked, cx)? {
         return Ok(Some(wait));
@@ -193,6 +193,7 @@ pub(crate) fn demote(request: &v1::DemoteVolumeRequest, cx: &mut Context<'_>) ->
         let Step::Propose(Command::Demote(demote)) = &step else { return Ok(step) };
         Ok(until_snapshot_is_possible(volume, demote.check(cx.state), cx)?.unwrap_or(step))
     };
+    cx.changed.extend(cx.state.volume_named(&request.volume).map(|volume| volume.id));
     change_in_steps(plan, show, cx)
 }
 

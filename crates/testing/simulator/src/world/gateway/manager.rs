@@ -163,6 +163,7 @@ impl World {
                         self.fetch_keys(index, KeyWork::Order(order));
                     }
                     self.probe_nodes(index, reply.probe);
+                    self.report_if_urgent(index, Shard::FIRST);
                 }
             }
             _ => {}
@@ -188,15 +189,19 @@ impl World {
             let RunningShard { core, control, .. } = &mut running.shards[shard];
             control.on_view(core, view, now)
         });
-        let shard = self.running_gateway(index).map(|running| &mut running.shards[shard]);
-        if let Some(shard) = shard.filter(|shard| shard.control.has_urgent_news()) {
-            shard.awaits_news = true;
-            self.gateway_may_have_news(index);
-        }
+        self.report_if_urgent(index, Shard(shard));
         self.note_all_generations(index);
         for volume in leaving.unwrap_or_default() {
             self.running_gateway(index).into_iter().for_each(|running| running.create_target(volume));
             self.target_event(index, volume, |served, now| served.target.hand_over(now));
+        }
+    }
+
+    fn report_if_urgent(&mut self, index: usize, shard: Shard) {
+        let shard = self.running_gateway(index).map(|running| &mut running.shards[shard.0]);
+        if let Some(shard) = shard.filter(|shard| shard.control.has_urgent_news()) {
+            shard.awaits_news = true;
+            self.gateway_may_have_news(index);
         }
     }
 
