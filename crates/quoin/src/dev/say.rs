@@ -26,7 +26,8 @@ impl Say {
         }
     }
 
-    /// Reports that the cluster serves its volume. Scripts wait for the line `ready URI`.
+    /// Reports that the cluster serves its volume. Scripts wait for the line `ready URI`, so everything that follows it
+    /// is part of the same write.
     pub(crate) fn ready(
         self,
         uri: &str,
@@ -40,16 +41,12 @@ impl Say {
             self.line(&ready.to_string());
             return;
         }
-        self.line(&format!("ready {uri}"));
-        for other in unix_uri.into_iter().chain(iscsi_uri) {
-            self.line(&format!("   or {other}"));
-        }
-        self.line(&format!("\nthe console: {console}"));
-        self.line("\ntry, in another terminal:");
-        for (purpose, command) in commands {
-            self.line(&format!("  # {purpose}\n  {command}"));
-        }
-        self.line("\nCtrl-C stops the cluster; its data is kept for the next start");
+        let mut text = format!("ready {uri}\n");
+        text.extend(unix_uri.into_iter().chain(iscsi_uri).map(|other| format!("   or {other}\n")));
+        text += &format!("\nthe console: {console}\n\ntry, in another terminal:\n");
+        text.extend(commands.iter().map(|(purpose, command)| format!("  # {purpose}\n  {command}\n")));
+        text += "\nCtrl-C stops the cluster; its data is kept for the next start";
+        self.line(&text);
     }
 
     fn line(self, text: &str) {
