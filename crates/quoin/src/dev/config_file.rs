@@ -4,6 +4,7 @@ use super::layout::{Layout, write_atomically};
 use super::member::Role;
 use super::state::{MemberState, State};
 use crate::failure::Failure;
+use std::str::FromStr;
 use toml::{Table, Value};
 
 /// The journal of a dev cluster's storage node: smaller than usual, to start sooner.
@@ -11,10 +12,33 @@ const JOURNAL: [(&str, &str); 2] = [("journal_file_size", "16MiB"), ("journal_fi
 /// Shorter than on real machines, so that `quoin status` notices a loss sooner.
 const HEARTBEAT_INTERVAL: &str = "500ms";
 
+/// A setting that the user has chosen for all processes of a role. The role checks it when it starts.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Override {
+    role: Role,
+    setting: String,
+    value: String,
+}
+
+impl FromStr for Override {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text.split_once('=').and_then(|(name, value)| Some((name.split_once('.')?, value)));
+        let ((role, setting), value) = parts.ok_or("write for example gateway.busy_poll=0s")?;
+        let role =
+            role.parse().map_err(|_| format!("the roles are {}", Role::ALL.map(Role::name).join(", ")))?;
+        Ok(Self { role, setting: setting.to_owned(), value: value.to_owned() })
+    }
+}
+
 /// Writes the configuration of every process.
-pub(crate) fn write_all(layout: &Layout, state: &State) -> Result<(), Failure> {
+pub(crate) fn write_all(layout: &Layout, state: &State, overrides: &[Override]) -> Result<(), Failure> {
     for member in &state.members {
-        let body = toml::to_string(&table(layout, state, member)).expect("a table of strings can be written");
+        let mut table = table(layout, state, member);
+        let own = overrides.iter().filter(|one| one.role == member.role);
+        table.extend(own.map(|one| (one.setting.clone(), Value::String(one.value.clone()))));
+        let body = toml::to_string(&table).expect("a table of strings can be written");
         let text = format!("# {}: written by `quoin dev` at each start.\n\n{body}", member.member());
         write_atomically(&layout.config(member.member()), &text)?;
     }
@@ -104,11 +128,18 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_needs_a_role_and_a_value() {
+        for text in ["busy_poll=0.5s", "gateway.busy_poll", "node.busy_poll=0s"] {
+            assert!(text.parse::<Override>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn the_roles_understand_their_files() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::prepare(&directory.path().join("a \"quoted\" name")).unwrap();
         layout.make_dirs().unwrap();
-        write_all(&layout, &a_state()).unwrap();
+        write_all(&layout, &a_state(), &["storage-node.journal_files=6".parse().unwrap()]).unwrap();
 
         let member = Member::new(Role::ClusterManager, 2);
         let (config, _) = load::<ManagerOptions>(&layout, member).resolve().unwrap();
@@ -118,6 +149,7 @@ mod tests {
         let member = Member::new(Role::StorageNode, 1);
         let (config, _) = load::<StorageNodeOptions>(&layout, member).resolve().unwrap();
         assert_eq!((config.name.as_str(), config.journal_file_bytes), ("node-1", 16 << 20));
+        assert_eq!(config.journal_files, 6);
 
         let member = Member::new(Role::Gateway, 1);
         let (config, _) = load::<GatewayOptions>(&layout, member).resolve().unwrap();

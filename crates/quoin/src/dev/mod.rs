@@ -91,6 +91,9 @@ struct RunArgs {
     /// Which roles are restarted when they crash: a list, `all` or `none` [default: gateway,cluster-manager,mover]
     #[arg(long, value_name = "ROLES")]
     respawn: Option<RespawnRoles>,
+    /// Give all processes of a role a setting for this run, for example gateway.busy_poll=0s; may be repeated
+    #[arg(long, value_name = "ROLE.SETTING=VALUE")]
+    set: Vec<config_file::Override>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -210,7 +213,7 @@ fn prepare(layout: &Layout, args: &RunArgs) -> Result<State, Failure> {
     let mut state = plan::plan(args, former.as_ref())?;
     state.supervisor_pid = Some(std::process::id());
     layout.make_dirs()?;
-    config_file::write_all(layout, &state)?;
+    config_file::write_all(layout, &state, &args.set)?;
     if state.secure {
         secure::prepare(layout, &state)?;
     }
