@@ -7,20 +7,20 @@ use crate::channels::Channels;
 use crate::driver::Handle;
 use crate::signer::Signer;
 use quoin_cluster::{RefusalKind, RequestId};
-use quoin_cluster_manager::member::{Answer, Method, Refused, address_of};
+use quoin_cluster_manager::member::{self, Answer, Method, Refused, Reply, address_of};
 use quoin_cluster_manager::shared::Shared;
 use quoin_identity::Voucher;
 use quoin_rpc::{REQUEST_ID, Refusal, headers, is_unreachable};
 use quoin_types::hex;
 use std::collections::BTreeMap;
-use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Extensions, Request, Response, Status};
 
 /// Every call is answered within this time. It is less than the five seconds that `quoin_rpc` waits, so that a
 /// client gets an answer, and not its own time-out.
@@ -29,6 +29,11 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(4500);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Set on forwarded calls, to the milliseconds left. Such a call is not forwarded again.
 const FORWARDED: &str = "quoin-forwarded-budget-ms";
+
+/// A call to the leader. All methods have this type, so that their routing is compiled only once.
+type Forwarded = Pin<Box<dyn Future<Output = Result<Response<Reply>, Status>> + Send>>;
+/// Forwards a request with these headers.
+type Forward<'a> = dyn Fn(Channel, MetadataMap) -> Forwarded + Sync + 'a;
 
 /// What every service needs.
 pub(crate) struct Api {
@@ -54,16 +59,26 @@ struct Attempts<'a> {
 impl Api {
     /// Answers `request` here if this member leads, otherwise with `there` at the leader. Tries again if leadership
     /// changes on the way, until the time is up.
-    pub(crate) async fn route<Q, T, TF>(
+    pub(crate) async fn route<Q: Method + Clone + Sync>(
         &self,
         request: Request<Q>,
-        there: T,
-    ) -> Result<Response<Q::Reply>, Status>
-    where
-        Q: Method + Clone,
-        T: Fn(Channel, Request<Q>) -> TF,
-        TF: Future<Output = Result<Response<Q::Reply>, Status>>,
-    {
+        there: fn(Channel, Request<Q>) -> Forwarded,
+    ) -> Result<Response<Q::Reply>, Status> {
+        let message = request.get_ref().clone();
+        let there = |channel, headers| {
+            there(channel, Request::from_parts(headers, Extensions::new(), message.clone()))
+        };
+        let (metadata, reply, extensions) =
+            self.route_any(request.map(Into::into), &there).await?.into_parts();
+        let reply = Q::reply(reply).ok_or_else(|| Status::internal("the reply to another request"))?;
+        Ok(Response::from_parts(metadata, reply, extensions))
+    }
+
+    async fn route_any(
+        &self,
+        request: Request<member::Request>,
+        there: &Forward<'_>,
+    ) -> Result<Response<Reply>, Status> {
         let asker = Asker::of(&request).clone();
         let (metadata, _, message) = request.into_parts();
         let forwarded = forwarded_budget(&metadata);
@@ -74,17 +89,17 @@ impl Api {
         };
         // Even without a leader, the member answers some requests and learns from others.
         let has_leader = self.shared.leadership.borrow().leader.is_some();
-        if !has_leader && let Some(answer) = self.ask(call, message.clone()).await {
+        if !has_leader && let Some(answer) = self.ask(call, &message).await {
             return answer;
         }
         loop {
             if self.leads() {
-                if let Some(answer) = self.ask(call, message.clone()).await {
+                if let Some(answer) = self.ask(call, &message).await {
                     return answer;
                 }
             } else if forwarded.is_some() && !self.shared.leadership.borrow().is_own() {
                 return Err(Status::unavailable("this manager is not the leader"));
-            } else if let Some(answer) = self.forward(call, &message, &there).await {
+            } else if let Some(answer) = self.forward(call, there).await {
                 return answer;
             }
             self.wait_for_leader(call.deadline).await?;
@@ -98,27 +113,19 @@ impl Api {
     }
 
     /// Asks the leader. `None` if it did not answer, or lost leadership on the way.
-    async fn forward<Q, A, T, TF>(
+    async fn forward(
         &self,
         call: Attempts<'_>,
-        message: &Q,
-        there: &T,
-    ) -> Option<Result<Response<A>, Status>>
-    where
-        Q: Clone,
-        T: Fn(Channel, Request<Q>) -> TF,
-        TF: Future<Output = Result<Response<A>, Status>>,
-    {
+        there: &Forward<'_>,
+    ) -> Option<Result<Response<Reply>, Status>> {
         let mut leadership = self.shared.leadership.subscribe();
         let leader = leadership.borrow_and_update().leader?;
         let address = address_of(leader, &self.shared.state(), &self.peers)?;
         let channel = self.channels.to(&address)?;
-        let mut request = Request::new(message.clone());
         let left = call.deadline.saturating_duration_since(Instant::now());
-        *request.metadata_mut() = forwarding_headers(call, left);
         let other_leader = leadership.wait_for(|now| now.leader != Some(leader));
         let answer = tokio::select! {
-            answer = there(channel, request) => answer,
+            answer = there(channel, forwarding_headers(call, left)) => answer,
             _ = other_leader => return None,
             () = tokio::time::sleep_until(call.deadline) => return None,
         };
@@ -142,20 +149,18 @@ impl Api {
     }
 
     /// Asks this member. `None` if it does not lead, or lost leadership on the way.
-    async fn ask<Q: Method>(
+    async fn ask(
         &self,
         call: Attempts<'_>,
-        message: Q,
-    ) -> Option<Result<Response<Q::Reply>, Status>> {
-        let (left, request) = (call.deadline.saturating_duration_since(Instant::now()), message.into());
+        request: &member::Request,
+    ) -> Option<Result<Response<Reply>, Status>> {
+        let left = call.deadline.saturating_duration_since(Instant::now());
         let answer = self.member.ask(call.request, call.asker.caller.clone(), left, request.clone()).await;
-        audit::log(call.asker, &request, &answer);
+        audit::log(call.asker, request, &answer);
         match answer {
             Answer::Reply(mut reply) => {
-                Some(match self.signer.complete(&call.asker.caller, &request, &mut reply) {
-                    Ok(()) => Q::reply(reply)
-                        .map(Response::new)
-                        .ok_or_else(|| Status::internal("the reply to another request")),
+                Some(match self.signer.complete(&call.asker.caller, request, &mut reply) {
+                    Ok(()) => Ok(Response::new(reply)),
                     Err(error) => Err(Status::internal(error.to_string())),
                 })
             }

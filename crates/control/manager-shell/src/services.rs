@@ -7,7 +7,7 @@ use crate::route::{Api, to_status};
 use crate::watch::{WatchStream, watch};
 use quoin_api::v1;
 use quoin_cluster::rules::check_member_name;
-use quoin_cluster_manager::member::Refused;
+use quoin_cluster_manager::member::{Refused, Reply};
 use quoin_cluster_manager::watch::{GatewayWatch, NodeWatch, TrustWatch};
 use quoin_rpc::{Agent, Cluster, Identity, IdentityClient, agent_client, cluster_client};
 use quoin_service::refusals;
@@ -17,6 +17,15 @@ use tonic::{Request, Response, Status};
 
 /// The three services.
 pub(crate) struct Services(pub(crate) Arc<Api>);
+
+/// How a method is called at the leader.
+macro_rules! forward {
+    ($client:path, $method:ident, $name:ident) => {
+        |channel, request| {
+            Box::pin(async move { Ok($client(channel).$method(request).await?.map(Reply::$name)) })
+        }
+    };
+}
 
 /// Implements one service. Each method is answered here or at the leader.
 macro_rules! service {
@@ -28,7 +37,7 @@ macro_rules! service {
         #[tonic::async_trait]
         impl $service for Services {
             $(async fn $method(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
-                self.0.route(request, |channel, request| async move { $client(channel).$method(request).await }).await
+                self.0.route(request, forward!($client, $method, $name)).await
             })*
 
             $($streams)*
@@ -80,21 +89,11 @@ impl Identity for Services {
 
     async fn join(&self, mut request: Request<v1::JoinRequest>) -> Result<Response<v1::Issued>, Status> {
         callers::vouch(self.0.voucher.as_deref(), &mut request).await?;
-        self.0
-            .route(
-                request,
-                |channel, request| async move { IdentityClient::new(channel).join(request).await },
-            )
-            .await
+        self.0.route(request, forward!(IdentityClient::new, join, Join)).await
     }
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::Issued>, Status> {
-        self.0
-            .route(
-                request,
-                |channel, request| async move { IdentityClient::new(channel).renew(request).await },
-            )
-            .await
+        self.0.route(request, forward!(IdentityClient::new, renew, Renew)).await
     }
 
     async fn watch_trust(
