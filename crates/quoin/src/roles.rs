@@ -163,7 +163,9 @@ fn run<E: Error>(
 ) -> Result<(), Failure> {
     quoin_os::resources::raise_open_files_max();
     let runtime = builder.enable_all().build().map_err(|error| Failure::io("start a runtime", &error))?;
-    let result = runtime.block_on(async { role(quoin_service::shutdown::on_signal()).await });
+    let result = quoin_service::runtime::block_on(&runtime, async {
+        role(quoin_service::shutdown::on_signal()).await
+    });
     // Tasks that outlive the role (open streams of clients) must not delay the exit.
     runtime.shutdown_background();
     match result {

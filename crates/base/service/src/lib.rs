@@ -17,5 +17,6 @@ pub mod notify;
 pub mod output;
 pub mod poll;
 pub mod refusals;
+pub mod runtime;
 pub mod shutdown;
 pub mod support;

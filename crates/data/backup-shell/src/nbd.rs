@@ -1,6 +1,7 @@
 //! Serves one backup to NBD clients, read-only and without TLS.
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoin_backup::Image;
 use quoin_cipher::Cipher;
@@ -26,13 +27,14 @@ const RECEIVE_BYTES: usize = 16 << 10;
 
 /// Serves the backup under this name and as the default export. That of an encrypted volume needs its `cipher`.
 /// `on_error` learns why requests fail. Returns only if no connection can be accepted any more.
-pub async fn serve(
+// In a box, so that this crate compiles the code. Otherwise every program that awaits it would.
+pub fn serve<'a>(
     listener: TcpListener,
-    image: &Image,
-    cipher: Option<&Cipher>,
+    image: &'a Image,
+    cipher: Option<&'a Cipher>,
     name: &str,
-    on_error: impl Fn(&quoin_backup::Error),
-) -> io::Error {
+    on_error: &'a dyn Fn(&quoin_backup::Error),
+) -> LocalBoxFuture<'a, io::Error> {
     let export = ExportInfo {
         name: name.to_owned(),
         description: String::new(),
@@ -42,7 +44,10 @@ pub async fn serve(
         block_sizes: BlockSizes::default(),
         attachment: None,
     };
-    let server = Server { image, cipher, export, on_error: &on_error };
+    Box::pin(accept(listener, Server { image, cipher, export, on_error }))
+}
+
+async fn accept(listener: TcpListener, server: Server<'_>) -> io::Error {
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {

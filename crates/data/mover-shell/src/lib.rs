@@ -18,6 +18,7 @@ use repositories::Repositories;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -84,7 +85,12 @@ pub enum RunError {
 ///
 /// # Errors
 /// An address is wrong or in use.
-pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError> {
+// In a box, so that this crate compiles the code. Otherwise every program that awaits it would.
+pub fn run(config: Config, stop: CancellationToken) -> Pin<Box<dyn Future<Output = Result<(), RunError>>>> {
+    Box::pin(run_mover(config, stop))
+}
+
+async fn run_mover(config: Config, stop: CancellationToken) -> Result<(), RunError> {
     let managers = Managers::new(&config.managers)?;
     let cannot_listen = |error| RunError::Listen(config.listen, error);
     let listener = TcpListener::bind(config.listen).await.map_err(cannot_listen)?;

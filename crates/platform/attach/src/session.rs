@@ -16,6 +16,7 @@ use quoin_os::clock;
 use quoin_service::poll;
 use serde::{Deserialize, Serialize};
 use std::fs;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -189,21 +190,21 @@ impl Session {
 
     /// Serves requests until somebody detaches the device. When `stop` is cancelled, it detaches the device if nobody
     /// uses it, and otherwise leaves it to the next session.
-    pub async fn run(self, stop: CancellationToken) -> Ended {
+    // In a box, so that this crate compiles the code. Otherwise every program that awaits it would.
+    pub fn run(self, stop: CancellationToken) -> Pin<Box<dyn Future<Output = Ended>>> {
         let (device, control) = (self.device, self.sockets.control.clone());
-        self.run_until(async {
+        Box::pin(self.run_until(async move {
             stop.cancelled().await;
             match detach_if_free(device, control).await {
                 Ok(()) => std::future::pending().await,
                 Err(error) => tracing::warn!(%error, "leaving the device to the next session"),
             }
-        })
-        .await
+        }))
     }
 
     /// Like [`Session::run`], but always leaves the device to the next session.
-    pub(crate) async fn run_and_hand_over(self, stop: CancellationToken) -> Ended {
-        self.run_until(stop.cancelled()).await
+    pub(crate) fn run_and_hand_over(self, stop: CancellationToken) -> Pin<Box<dyn Future<Output = Ended>>> {
+        Box::pin(self.run_until(stop.cancelled_owned()))
     }
 
     /// Serves requests until the device is detached, or `leave` returns.

@@ -106,7 +106,7 @@ fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, F
         .enable_all()
         .build()
         .map_err(|error| Failure::io("start a runtime", &error))?;
-    let result = runtime.block_on(command);
+    let result = quoin_service::runtime::block_on(&runtime, command);
     // Do not wait for its threads: one may still be reading from the terminal.
     runtime.shutdown_background();
     result

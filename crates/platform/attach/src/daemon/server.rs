@@ -236,7 +236,7 @@ impl Daemon {
         let thread = std::thread::Builder::new().name("disk".to_owned()).spawn(move || {
             let _running = running;
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => runtime.block_on(serve()),
+                Ok(runtime) => quoin_service::runtime::block_on(&runtime, serve()),
                 Err(error) => tracing::error!(%error, "cannot start a runtime"),
             }
         });

@@ -43,7 +43,7 @@ pub(super) async fn run(args: &ServeArgs, output: Output) -> Result<(), Failure>
             eprintln!("warning: {error}");
         }
     };
-    let serving = quoin_backup_shell::serve(listener, &image, cipher.as_ref(), &found.name, warn);
+    let serving = quoin_backup_shell::serve(listener, &image, cipher.as_ref(), &found.name, &warn);
     let served = interrupted.run_until_cancelled(serving);
     served.await.map_or(Ok(()), |error| Err(Failure::io("accept a connection", &error)))
 }

@@ -92,7 +92,8 @@ async fn copy(
     mut bar: Progress,
 ) -> Result<(), Failure> {
     let size_bytes = snapshot.size_bytes();
-    let (mut unread, mut plain) = (VecDeque::<Range<u64>>::new(), Vec::new());
+    let mut unread = VecDeque::<Range<u64>>::new();
+    let mut plain = vec![0; READ_BYTES as usize];
     let (mut mapped_to, mut is_mapping, mut reads, mut read_bytes) = (0, false, 0, 0);
     loop {
         while reads < READS_MAX
@@ -130,9 +131,9 @@ async fn copy(
             }
             (mut offset, Answer::Read(pieces)) => {
                 for piece in pieces {
+                    let plain = &mut plain[..piece.len()];
                     if let Some(cipher) = cipher {
-                        plain.resize(piece.len(), 0);
-                        cipher.decrypt(offset, &piece, &mut plain);
+                        cipher.decrypt(offset, &piece, plain);
                     }
                     image.write(offset, if cipher.is_some() { &plain[..] } else { &piece[..] })?;
                     offset += piece.len() as u64;

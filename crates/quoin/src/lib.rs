@@ -1,0 +1,77 @@
+//! `quoin`: every role of the cluster and every command for its operator, in one binary.
+//!
+//! This crate decides nothing about storage: the roles are libraries, and the commands ask the cluster managers. It is not
+//! optimized, even in a release, so loops over data belong in other crates.
+
+mod cli;
+mod client;
+mod command;
+mod dev;
+mod failure;
+mod identity;
+mod installed;
+#[cfg(test)]
+mod manual;
+mod options;
+#[cfg(test)]
+mod released;
+mod roles;
+mod view;
+
+use clap::{CommandFactory, FromArgMatches};
+use failure::Failure;
+use quoin_types::units;
+use std::ffi::OsString;
+use std::io::Write;
+use std::process::ExitCode;
+
+/// Does what the command line says.
+pub fn run() -> ExitCode {
+    quoin_service::build::set_commit(env!("QUOIN_BUILT_FROM"));
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let as_json = asks_for_json(&words);
+    let matches = match cli::Cli::command().try_get_matches_from(&words) {
+        Ok(matches) => matches,
+        // `--help` and `--version` come as errors, too; clap knows how to print them.
+        Err(error) if !error.use_stderr() => error.exit(),
+        Err(error) => return fail(&Failure::from(error), as_json),
+    };
+    let result = cli::Cli::from_arg_matches(&matches)
+        .map_err(Failure::from)
+        .and_then(|cli| command::run(cli, &matches));
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => fail(&failure, as_json),
+    }
+}
+
+fn fail(failure: &Failure, as_json: bool) -> ExitCode {
+    let text = if as_json { failure.to_json() } else { failure.to_text() };
+    // If stderr is closed, nobody can read this; the exit code still says it.
+    let _ = std::io::stderr().write_all(text.as_bytes());
+    failure.exit_code()
+}
+
+/// Whether errors must be JSON. Searched by hand, because it must be known even if clap refuses the command line.
+fn asks_for_json(words: &[OsString]) -> bool {
+    let is_pair = |pair: &[OsString]| pair[0] == "--output" && pair[1] == "json";
+    words.windows(2).any(is_pair) || words.iter().any(|word| word == "--output=json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        cli::Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn json_errors_are_asked_for_in_both_spellings() {
+        let words = |text: &str| text.split(' ').map(OsString::from).collect::<Vec<_>>();
+        assert!(asks_for_json(&words("quoin volume list --output json")));
+        assert!(asks_for_json(&words("quoin volume --output=json list --bad")));
+        assert!(!asks_for_json(&words("quoin volume create json --output table")));
+    }
+}
