@@ -7,7 +7,7 @@ use clap::Parser;
 use quoin_e2e::command::binary;
 use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Background, Nbd, Roles, program, run, until};
+use quoin_e2e::{Background, Cluster, Nbd, Roles, program, run, until};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -55,7 +55,7 @@ fn main() {
 
 /// For each workload, the instructions of the gateway and of the storage nodes for one request, in the median round.
 fn measure(quoin: &Path) -> [[f64; 2]; WORKLOADS.len()] {
-    let (roles, nbd) = (Roles::start_managers(), free_address());
+    let (roles, nbd) = (Roles::setup().for_benchmarks().start_managers(), free_address());
     let start = |role: &str, name: &str, settings: String| {
         let (config, data) = (roles.beside(&format!("{name}.toml")), roles.beside(name));
         // Polling would count the time that requests wait.

@@ -7,7 +7,7 @@ use benches::usage::machine;
 use benches::{Selection, owned, print_table};
 use clap::{Parser, value_parser};
 use quoin_e2e::iscsi::tool;
-use quoin_e2e::{Dev, command, program};
+use quoin_e2e::{Cluster, Dev, command, program};
 use std::time::Duration;
 
 const KIB: u64 = 1024;
@@ -53,7 +53,7 @@ fn main() -> Result<(), String> {
         return Err(options.selection.no_match());
     }
     println!("machine: {}", machine());
-    let dev = Dev::start(&["--size", "256MiB", "--iscsi", "--iscsi-listen", "127.0.0.1:0"]);
+    let dev = Dev::start_with_defaults(&["--size", "256MiB", "--iscsi", "--iscsi-listen", "127.0.0.1:0"]);
     let (iops, bandwidth) = (IOPS.to_string(), BYTES_PER_SECOND.to_string());
     dev.quoin(&["volume", "limit", "vol1", "--iops", &iops, "--bandwidth", &bandwidth]).ok();
     let mut table =

@@ -2,7 +2,7 @@
 
 use crate::MIB;
 use benches::usage::come_to_rest;
-use quoin_e2e::Dev;
+use quoin_e2e::{Cluster, Dev};
 use quoin_types::random::Random;
 use std::collections::BTreeSet;
 use std::fs::File;

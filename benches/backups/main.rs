@@ -10,7 +10,7 @@ mod transfers;
 use benches::usage::machine;
 use benches::{Selection, owned, print_table};
 use clap::{Parser, value_parser};
-use quoin_e2e::Dev;
+use quoin_e2e::{Cluster, Dev};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
 use site::{MOVER, Site, time};
 use std::io;
@@ -61,7 +61,7 @@ fn main() -> Result<(), String> {
         return Err(options.selection.no_match());
     }
     println!("machine: {}", machine());
-    let dev = Dev::start(&["--size", &format!("{}MiB", options.size_mib)]);
+    let dev = Dev::start_with_defaults(&["--size", &format!("{}MiB", options.size_mib)]);
     data::fill(&dev, VOLUME, options.bytes(), data::create_file(&dev));
     for (_, measure) in wanted {
         println!();

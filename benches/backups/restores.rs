@@ -4,8 +4,8 @@ use crate::site::{Site, time};
 use crate::{MIB, Options, VOLUME, mebibytes, ratio};
 use benches::usage::come_to_rest;
 use benches::{BLOCK, milliseconds, owned, percentile, print_table};
-use quoin_e2e::Dev;
 use quoin_e2e::clock::now;
+use quoin_e2e::{Cluster, Dev};
 use std::time::Duration;
 
 /// How many times larger the second volume is.

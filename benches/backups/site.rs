@@ -4,7 +4,7 @@ use benches::usage::come_to_rest;
 use quoin_e2e::clock::now;
 use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::s3::{BUCKET, S3, SECRET};
-use quoin_e2e::{Dev, http, processes, quoin, run, target, until};
+use quoin_e2e::{Cluster, Dev, http, processes, quoin, run, target, until};
 use std::ffi::OsStr;
 use std::fs;
 use std::path::PathBuf;

@@ -6,7 +6,7 @@ use crate::{MIB, Options, VOLUME, data, ratio};
 use benches::{owned, page_cache, percentile, print_table};
 use quoin_e2e::clock::now;
 use quoin_e2e::s3::BUCKET;
-use quoin_e2e::{Dev, program, run};
+use quoin_e2e::{Cluster, Dev, program, run};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use benches::page_cache;
 use quoin_e2e::clock::{now, think};
 use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
@@ -41,7 +41,7 @@ impl Site {
             fs::create_dir(dir.path().join(name)).expect("a directory");
             CloudDisk::mount(&dir.path().join(name), DISK_BYTES, speed)
         };
-        let mut roles = Roles::start_managers();
+        let mut roles = Roles::setup().for_benchmarks().start_managers();
         let (mut disks, mut files) = (vec![mount(PLAIN)], Vec::new());
         fs::create_dir_all(roles.beside("data")).expect("a directory");
         for node in (1..=nodes).map(|n| format!("node-{n}")) {
@@ -61,7 +61,7 @@ impl Site {
 
     /// The diagnosis of the last seconds.
     pub(crate) fn why_slow(&self, volume: &str) -> serde_json::Value {
-        self.roles.quoin(&["volume", "why-slow", volume, "--last", "4s", "--output", "json"]).ok().json()
+        self.roles.json(&["volume", "why-slow", volume, "--last", "4s"])
     }
 
     pub(crate) fn open(&self, volume: &str) -> Nbd {

@@ -5,7 +5,7 @@ use benches::cloud_disk::{CloudDisk, Speed};
 use benches::page_cache;
 use benches::usage::come_to_rest;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Nbd, Roles};
+use quoin_e2e::{Cluster, Nbd, Roles};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
@@ -42,7 +42,7 @@ impl Site {
 
     /// Unlike those of `quoin dev`, these storage nodes have the default journal and are reached by TCP.
     fn start(dir: TempDir, disks: Vec<CloudDisk>, bytes: u64) -> Self {
-        let mut roles = Roles::start_managers();
+        let mut roles = Roles::setup().for_benchmarks().start_managers();
         fs::create_dir_all(roles.beside("data")).expect("a directory");
         for node in NODES {
             symlink(dir.path().join(node), roles.beside("data").join(node)).expect("a link");

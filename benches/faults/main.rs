@@ -8,10 +8,10 @@ mod scenarios;
 use benches::usage::machine;
 use benches::{Selection, milliseconds, owned, percentile, print_table};
 use clap::{Parser, value_parser};
-use quoin_e2e::Load;
 use quoin_e2e::clock::{now, think};
 use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::load::{Plan, Work};
+use quoin_e2e::{Cluster, Load};
 use scenarios::{SCENARIOS, Scenario};
 use std::time::{Duration, Instant};
 

@@ -5,7 +5,7 @@ use quoin_e2e::iscsi::Disk;
 use quoin_e2e::network::Link;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::{SlowDisk, free_address};
-use quoin_e2e::{Qemu, Roles};
+use quoin_e2e::{Cluster, Qemu, Roles};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -40,13 +40,13 @@ pub(crate) struct Scenario {
 
 const NO_FAULT: Scenario = Scenario {
     name: "none",
-    start: || Rig::direct(Roles::start()),
+    start: || Rig::direct(Roles::setup().for_benchmarks().start()),
     prepare: |_, _| {},
     begin: |_, _| {},
     end: |_, _| {},
 };
 const ON_NETWORK: Scenario = Scenario {
-    start: || Rig::direct(Roles::start_on_network()),
+    start: || Rig::direct(Roles::setup().for_benchmarks().on_network().start()),
     end: |rig, _| rig.roles.network().heal(),
     ..NO_FAULT
 };
@@ -77,7 +77,7 @@ pub(crate) const SCENARIOS: [Scenario; 11] = [
     },
     Scenario {
         name: "a disk takes 200 ms to sync",
-        start: || Rig::direct(Roles::start_with_disk("node-2")),
+        start: || Rig::direct(Roles::setup().for_benchmarks().slow_disk("node-2").start()),
         begin: |rig, _| rig.slow_disk = Some(rig.roles.slow_disk(DELAY)),
         end: |rig, _| rig.slow_disk = None,
         ..NO_FAULT
@@ -153,7 +153,7 @@ impl Rig {
 }
 
 fn with_spare_node() -> Rig {
-    let mut rig = Rig::direct(Roles::start());
+    let mut rig = Rig::direct(Roles::setup().for_benchmarks().start());
     rig.roles.start_node(4);
     rig.roles.until_ready();
     rig
@@ -161,7 +161,7 @@ fn with_spare_node() -> Rig {
 
 /// The gateway's socket outlives it, as under systemd.
 fn through_nbd() -> Rig {
-    let (mut roles, address) = (Roles::start(), free_address());
+    let (mut roles, address) = (Roles::setup().for_benchmarks().start(), free_address());
     create_volume(&roles);
     roles.keep_socket(GATEWAY, address);
     roles.start_gateway_at(GATEWAY, &format!("['tcp://{address}']"), "");
@@ -169,7 +169,7 @@ fn through_nbd() -> Rig {
 }
 
 fn through_iscsi() -> Rig {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().for_benchmarks().start();
     create_volume(&roles);
     let rules = roles.beside("access.toml");
     fs::write(&rules, "[[allow]]\nvolumes = ['*']\ninitiators = ['iqn.2026-01.org.example:*']\n")
@@ -180,7 +180,7 @@ fn through_iscsi() -> Rig {
         roles.start_gateway_at(name, &format!("['iscsi://{portal}']"), &settings);
         portal
     });
-    let shown = roles.quoin(&["volume", "show", VOLUME, "--output", "json"]).ok().json();
+    let shown = roles.json(&["volume", "show", VOLUME]);
     let target = shown["iscsi"]["target_name"].as_str().expect("a target").to_owned();
     Rig::through(Qemu::over_iscsi(&Disk { portal, target }, "iqn.2026-01.org.example:bench"), roles)
 }

@@ -12,7 +12,7 @@ use benches::usage::{come_to_rest, load_average, machine};
 use benches::{Selection, owned, print_table};
 use clap::{Parser, value_parser};
 use qemu::{Turn, WORKLOADS, Workload};
-use quoin_e2e::Dev;
+use quoin_e2e::{Cluster, Dev};
 use servers::{Server, Tgt};
 
 /// The size of the volume and the files. All of it is written before anything is measured.
@@ -53,7 +53,7 @@ fn main() -> Result<(), String> {
     }
     let load = load_average();
     println!("machine: {}\nclient: {}", machine(), qemu::version());
-    let dev = Dev::start(&["--size", "64MiB", "--iscsi-listen", "127.0.0.1:0"]);
+    let dev = Dev::start_with_defaults(&["--size", "64MiB", "--iscsi-listen", "127.0.0.1:0"]);
     let tgt = Tgt::start(&dev.beside(""));
     let [iscsi, nbd] = Server::quoin(&dev);
     let [synced, cached] = tgt.servers();

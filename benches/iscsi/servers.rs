@@ -5,7 +5,7 @@ use benches::usage::Usage;
 use benches::{Served, page_cache};
 use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::iscsi::tool;
-use quoin_e2e::{Dev, run, until};
+use quoin_e2e::{Cluster, Dev, run, until};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -7,7 +7,7 @@ use benches::usage::come_to_rest;
 use benches::{owned, print_table};
 use quoin_e2e::command::binary;
 use quoin_e2e::dev::PATIENCE;
-use quoin_e2e::{Dev, keys};
+use quoin_e2e::{Cluster, Dev, keys};
 
 const VOLUME: &str = "encrypted";
 /// The least share of the plain volume's rate.
@@ -36,7 +36,7 @@ pub(crate) fn measure_tls(options: &Options, dev: &Dev) {
         }
         // The health of its copies is only known once a client has attached the volume again.
         fio::prefill(&Server::quoin(&cluster, Mode::Flush));
-        cluster.until_healthy(PATIENCE);
+        cluster.until_healthy();
         come_to_rest(&cluster.dir());
         cluster
     });

@@ -15,7 +15,7 @@ mod workload;
 use benches::Selection;
 use benches::usage::{self, come_to_rest, load_average};
 use clap::{Parser, value_parser};
-use quoin_e2e::Dev;
+use quoin_e2e::{Cluster, Dev};
 use servers::{Against, Server};
 use std::path::PathBuf;
 use table::Table;
@@ -58,7 +58,7 @@ fn main() -> Result<(), String> {
         return Err(options.selection.no_match());
     }
     let load = load_average();
-    let dev = Dev::start(&["--size", SIZE]);
+    let dev = Dev::start_with_defaults(&["--size", SIZE]);
     println!("machine: {}", usage::machine());
     let against =
         (!wanted.is_empty() && options.beside.is_none()).then(|| Against::start(&dev.beside("others")));

@@ -5,8 +5,8 @@ use crate::workload::{Mode, Workload};
 use crate::{Options, SIZE, compare};
 use benches::usage::come_to_rest;
 use benches::{BLOCK, milliseconds, owned, percentile, print_table};
-use quoin_e2e::Dev;
 use quoin_e2e::clock::now;
+use quoin_e2e::{Cluster, Dev};
 use quoin_types::random::Random;
 use std::time::Duration;
 

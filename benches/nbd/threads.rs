@@ -5,9 +5,9 @@ use crate::workload::{Mode, Workload};
 use crate::{Options, SIZE, fio};
 use benches::usage::come_to_rest;
 use benches::{owned, print_table};
-use quoin_e2e::Dev;
 use quoin_e2e::clock::{now, until};
 use quoin_e2e::processes::{ThreadUsage, thread_usage};
+use quoin_e2e::{Cluster, Dev};
 use std::thread;
 use std::time::Duration;
 

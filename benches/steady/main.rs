@@ -16,7 +16,7 @@ use figures::Figures;
 use others::Others;
 use picture::Chart;
 use quoin_e2e::clock::now;
-use quoin_e2e::{Dev, Nbd};
+use quoin_e2e::{Cluster, Dev, Nbd};
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -77,7 +77,7 @@ fn main() -> Result<(), String> {
     if wanted.is_empty() {
         return Err(options.selection.no_match());
     }
-    let dev = Dev::start(&["--size", "1GiB"]);
+    let dev = Dev::start_with_defaults(&["--size", "1GiB"]);
     for volume in 2..=VOLUMES {
         dev.quoin(&["volume", "create", &format!("vol{volume}"), "--size", "1GiB"]).ok();
     }

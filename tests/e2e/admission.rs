@@ -7,7 +7,7 @@ use quoin_e2e::load::Plan;
 use quoin_e2e::nbd::Command;
 use quoin_e2e::pattern::mix;
 use quoin_e2e::processes::memory;
-use quoin_e2e::{Load, Nbd, Roles, until};
+use quoin_e2e::{Cluster, Load, Nbd, Roles, until};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;

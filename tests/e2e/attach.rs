@@ -2,11 +2,11 @@
 //! this machine.
 
 use crate::PATIENCE;
-use quoin_e2e::guest::{Guest, HOST, RECENT};
+use quoin_e2e::guest::{Guest, HOST, RECENT, access};
 use quoin_e2e::processes::Signal;
 use quoin_e2e::released::Json;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Nbd, Roles, clock, until};
+use quoin_e2e::{Cluster, Nbd, Roles, clock, until};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -498,8 +498,8 @@ fn a_snapshot_is_mounted_with_its_journal_and_its_disk_never_becomes_another_one
     let mut roles = Roles::start();
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
     let gateway = roles.start_gateway("gateway-a");
-    let managers = roles.managers.replace("127.0.0.1", HOST);
-    let mut guest = Guest::boot(&script(gateway, &format!("export QUOIN_MANAGER={managers}{SNAPSHOT}")));
+    let access = access(&roles.managers, &roles.identity().unwrap());
+    let mut guest = Guest::boot(&script(gateway, &format!("{access}{SNAPSHOT}")));
     guest.line("SYNCED", PATIENCE);
     roles.quoin(&["snapshot", "create", "v", "monday"]).ok();
     guest.say("taken");

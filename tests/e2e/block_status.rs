@@ -2,7 +2,7 @@
 //! sizes.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, Nbd, program, run};
+use quoin_e2e::{Cluster, Dev, Nbd, program, run};
 use serde_json::Value;
 use std::fs;
 
@@ -112,9 +112,7 @@ fn what_was_written_to_a_new_segment_has_changed_since_an_older_snapshot() {
     dev.nbd().write(0, &[1; 4096]).unwrap();
     dev.quoin(&["snapshot", "create", "vol1", "small"]).ok();
     dev.quoin(&["volume", "resize", "vol1", "--size", "17GiB"]).ok();
-    quoin_e2e::until("the gateway to serve the new size", PATIENCE, || {
-        dev.nbd().write(16 * GIB + MIB, &[2; 4096]).map_err(|error| error.to_string())
-    });
+    dev.nbd().write(16 * GIB + MIB, &[2; 4096]).unwrap();
     let (before, after) = (16 * GIB + MIB, GIB - MIB - EXTENT);
     let expected = [(0, before, 0), (before, EXTENT, 1), (before + EXTENT, after, 0)];
     assert_eq!(map(&dev.uri(), "x-quoin:changed-since:small"), expected);

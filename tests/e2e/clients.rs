@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::nbd::{CAN_MULTI_CONN, Command};
-use quoin_e2e::{Dev, Nbd, pattern, program, run};
+use quoin_e2e::{Cluster, Dev, Nbd, pattern, program, run};
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -10,7 +10,7 @@ const MIB: u64 = 1 << 20;
 
 #[test]
 fn a_new_cluster_prints_its_uri_and_three_commands_that_work() {
-    let dev = Dev::start(&["--size", "64MiB"]);
+    let dev = Dev::start_with_defaults(&["--size", "64MiB"]);
     let output = dev.output();
     let ready: Vec<&str> = output.lines().filter(|line| line.starts_with("ready ")).collect();
     assert_eq!(ready, [format!("ready {}", dev.uri())], "{output}");
@@ -42,12 +42,12 @@ fn a_new_cluster_prints_its_uri_and_three_commands_that_work() {
 
 #[test]
 fn qemu_img_nbdinfo_nbdcopy_and_fio_work() {
-    let dev = Dev::start(&["--size", "256MiB"]);
+    let dev = Dev::start_with_defaults(&["--secure", "--size", "256MiB"]);
     let uri = dev.uri();
 
     dev.quoin(&["volume", "create", "unused", "--size", "8MiB"]).ok();
     assert_eq!(Nbd::size_of(dev.nbd_address(), "unused").unwrap(), 8 * MIB);
-    let shown = dev.quoin(&["volume", "show", "unused", "--output", "json"]).ok().json();
+    let shown = dev.json(&["volume", "show", "unused"]);
     assert!(shown["attachment"].is_null(), "asking about a volume must not attach it: {shown}");
 
     let info = run(&mut program("qemu-img", &["info", "--output", "json", &uri]), PATIENCE).ok().json();

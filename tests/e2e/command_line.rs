@@ -1,7 +1,7 @@
 //! The command line against a real cluster: output, JSON and exit codes.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, Nbd, processes::Signal, until};
+use quoin_e2e::{Cluster, Dev, Nbd, processes::Signal, until};
 use serde_json::Value;
 
 fn error(ran: &quoin_e2e::Ran) -> Value {
@@ -45,11 +45,8 @@ fn volumes_are_created_listed_shown_grown_and_deleted() {
     // The volume grows while it is in use.
     let grown = dev.json(&["volume", "resize", "data", "--size", "192MiB"]);
     assert_eq!(grown["size_bytes"], 192u64 << 20);
-    let mut larger = until("the export to grow", PATIENCE, || match dev.try_nbd("data") {
-        Ok(nbd) if nbd.size == 192 << 20 => Ok(nbd),
-        Ok(nbd) => Err(format!("{} bytes", nbd.size)),
-        Err(error) => Err(error.to_string()),
-    });
+    let mut larger = dev.try_nbd("data").unwrap();
+    assert_eq!(larger.size, 192 << 20);
     assert_eq!(larger.read((128 << 20) - 4096, 4096).unwrap(), [3; 4096]);
     larger.write_fua((192 << 20) - 4096, &[4; 4096]).unwrap();
     nbd.write(0, &[5; 4096]).unwrap();
@@ -62,13 +59,8 @@ fn volumes_are_created_listed_shown_grown_and_deleted() {
     let refused = dev.quoin(&["volume", "delete", "data", "--yes", "--output", "json"]).code(1);
     assert!(error(&refused)["hint"].is_string(), "{}", refused.stderr);
     drop((nbd, larger));
-    until("the volume to be deleted", PATIENCE, || {
-        let ran = dev.quoin(&["volume", "delete", "data", "--yes", "--output", "json"]);
-        if ran.code == Some(0) { Ok(ran) } else { Err(ran.stderr) }
-    });
-    until("the gateway to hear of it", PATIENCE, || {
-        dev.try_nbd("data").err().ok_or("it is still served".to_owned())
-    });
+    dev.json(&["volume", "delete", "data", "--yes"]);
+    assert!(dev.try_nbd("data").is_err());
     let volume = dev.json(&["volume", "create", "data", "--size", "64MiB", "--replicas", "2"]);
     assert_eq!(volume["replicas"], 2, "{volume}");
     let mut nbd = dev.try_nbd("data").unwrap();
@@ -81,16 +73,12 @@ fn volumes_are_created_listed_shown_grown_and_deleted() {
     // A size that is not a multiple of a block, as some images have.
     assert_eq!(dev.json(&["volume", "create", "odd", "--size", "300000256"])["size_bytes"], 300_003_328);
     assert!(dev.quoin(&["volume", "resize", "odd", "--size", "301MB"]).ok().stdout.contains("rounded up"));
-    until("the export to have that size", PATIENCE, || match dev.try_nbd("odd") {
-        Ok(nbd) if nbd.size == 301_002_752 => Ok(()),
-        Ok(nbd) => Err(format!("{} bytes", nbd.size)),
-        Err(error) => Err(error.to_string()),
-    });
+    assert_eq!(dev.try_nbd("odd").unwrap().size, 301_002_752);
 }
 
 #[test]
 fn errors_have_a_kind_a_hint_and_an_exit_code() {
-    let dev = Dev::start(&["--size", "64MiB"]);
+    let dev = Dev::start(&["--managers", "3", "--size", "64MiB"]);
     for arguments in [["volume", "show", "vol9"], ["volume", "delete", "vol9"], ["node", "show", "node-9"]] {
         let ran = dev.quoin(&[&arguments[..], &["--output", "json"]].concat()).code(3);
         assert_eq!(error(&ran)["kind"], "not_found");
@@ -124,7 +112,7 @@ fn errors_have_a_kind_a_hint_and_an_exit_code() {
     }
     assert_eq!(ran.code, Some(4), "{ran:?}");
     assert_eq!(error(&ran)["kind"], "unavailable");
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::load::{Load, Plan};
-use quoin_e2e::{Dev, until};
+use quoin_e2e::{Cluster, Dev, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ fn move_slowly(dev: &Dev, load: &Load) {
     let to = (1..=5).map(|n| format!("node-{n}")).find(|node| !before.contains(node)).expect("a spare");
     let process = format!("storage-{to}");
     dev.restart_with(&process, "resync_rate", Some("'64KiB/s'"));
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     dev.quoin(&["volume", "move", "vol1", "--from", from, "--to", &to, "--no-wait"]).ok();
     until("the new copy to be filling", PATIENCE, || {
         let pulled = dev.node_metric(number(&to), "resync_pulled_bytes_total")?;
@@ -53,7 +53,7 @@ fn move_slowly(dev: &Dev, load: &Load) {
     until("the move to end", PATIENCE, || {
         if holders(dev).contains(from) { Err(volume(dev).to_string()) } else { Ok(()) }
     });
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn copies_move_and_change_in_number_while_clients_write_and_nodes_die() {
     );
     dev.quoin(&["snapshot", "delete", "vol1", "before"]).ok();
     dev.control("start", &format!("storage-node-{}", number(&leaving))).ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn one_of_two_copies_continues_alone_if_allowed_and_gets_another_one() {
     assert_eq!(nbd.read(4096, 4096).unwrap(), [2; 4096]);
     dev.quoin(&["node", "uncordon", &format!("node-{lost}")]).ok();
     dev.control("start", &format!("storage-node-{lost}")).ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 }
 
 /// Rule C4. The gateway process that knew what a copy missed is gone. The copy pulls that from another one, although no
@@ -153,5 +153,5 @@ fn a_volume_that_nobody_uses_is_repaired_by_a_steward() {
     let mut nbd = dev.nbd();
     assert_eq!(nbd.read(0, 1 << 20).unwrap(), vec![2; 1 << 20]);
     dev.control("start", "storage-node-3").ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 }

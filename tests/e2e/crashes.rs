@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, Load, program, run, until};
+use quoin_e2e::{Cluster, Dev, Load, program, run, until};
 use serde_json::Value;
 
 const PLAN: Plan = Plan { clients: 2, blocks: 4096, reads_of_ten: 3, flush_every: 0 };
@@ -15,7 +15,7 @@ fn kill_each(dev: &Dev, kill: impl Fn(u32, &Load)) {
     for n in 1..=3 {
         load.until_more(500, PATIENCE);
         kill(n, &load);
-        dev.until_healthy(PATIENCE);
+        dev.until_healthy();
     }
     let work = load.stop();
     assert_eq!(work.errors, [""; 0], "no client may see an error");
@@ -72,7 +72,7 @@ fn fio_finishes_and_verifies_while_each_storage_node_is_killed_in_turn() {
             });
             dev.kill_node(n);
             dev.control("start", &format!("storage-node-{n}")).ok();
-            dev.until_healthy(PATIENCE);
+            dev.until_healthy();
         }
     };
     std::thread::scope(|scope| {
@@ -99,7 +99,7 @@ fn leader(dev: &Dev) -> u64 {
 
 #[test]
 fn kill_9_of_the_leading_manager_causes_no_error_and_another_leads() {
-    let dev = Dev::start(&["--size", "64MiB", "--respawn", "none"]);
+    let dev = Dev::start(&["--managers", "3", "--size", "64MiB", "--respawn", "none"]);
     let load = Load::start(dev.nbd_address(), "vol1", PLAN);
     load.until_more(500, PATIENCE);
     let old = leader(&dev);
@@ -112,7 +112,7 @@ fn kill_9_of_the_leading_manager_causes_no_error_and_another_leads() {
     assert!(problems.contains(&format!("manager {old} ")), "{problems}");
     load.until_more(500, PATIENCE);
     dev.control("start", &format!("cluster-manager-{old}")).ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     let work = load.stop();
     assert_eq!(work.errors, [""; 0], "no client may see an error");
     work.verify(&mut dev.nbd()).unwrap();
@@ -120,7 +120,7 @@ fn kill_9_of_the_leading_manager_causes_no_error_and_another_leads() {
 
 #[test]
 fn kill_9_of_any_manager_is_repaired_by_the_supervisor_and_unnoticed_by_clients() {
-    let dev = Dev::start(&["--size", "64MiB"]);
+    let dev = Dev::start(&["--managers", "3", "--size", "64MiB"]);
     kill_each(&dev, |n, load| {
         dev.replace(&format!("cluster-manager-{n}"), Signal::KILL);
         load.until_more(500, PATIENCE);
@@ -147,13 +147,13 @@ fn kill_9_of_the_gateway_loses_nothing_acknowledged_and_its_successor_waits_for_
         // The clients of the next round expect an empty volume.
         nbd.zero(0, 64 << 20).unwrap();
         drop(nbd);
-        dev.until_healthy(PATIENCE);
+        dev.until_healthy();
     }
 }
 
 #[test]
 fn kill_9_of_everything_at_once_loses_nothing_acknowledged() {
-    let mut dev = Dev::start(&["--size", "64MiB"]);
+    let mut dev = Dev::start_with_defaults(&["--secure", "--size", "64MiB"]);
     for _ in 0..2 {
         let load = Load::start(dev.nbd_address(), "vol1", WITH_FLUSHES);
         load.until_more(2000, PATIENCE);
@@ -165,7 +165,7 @@ fn kill_9_of_everything_at_once_loses_nothing_acknowledged() {
         let mut nbd = dev.nbd();
         work.verify(&mut nbd).unwrap();
         nbd.zero(0, 64 << 20).unwrap();
-        dev.until_healthy(PATIENCE);
+        dev.until_healthy();
     }
     dev.interrupt().ok();
 }

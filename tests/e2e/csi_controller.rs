@@ -8,7 +8,7 @@ use quoin_e2e::csi::{Controller, at_least, call, capability};
 use quoin_e2e::network::Link;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::sockets::Connection;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use tonic::{Code, Result};
@@ -16,7 +16,7 @@ use tonic::{Code, Result};
 const SIZE: i64 = 64 << 20;
 
 fn start(roles: &Roles) -> Controller {
-    Controller::start(&roles.managers, &roles.beside("csi.sock"), &["--volumes-per-node", "1"])
+    Controller::start(roles, &["--volumes-per-node", "1"])
 }
 
 pub(crate) fn block() -> VolumeCapability {
@@ -77,7 +77,7 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
     modify(&[("iops", "3000"), ("bandwidth", "125Mi")]).unwrap();
     modify(&[("replicas", "2"), ("durability", "write-through"), ("iops", "0")]).unwrap();
     refused(plugin.create("pvc-1", SIZE, &block()), Code::AlreadyExists, "different settings");
-    let shown = roles.quoin(&["volume", "set", "pvc-1", "--label", "team=a", "--output", "json"]).ok().json();
+    let shown = roles.json(&["volume", "set", "pvc-1", "--label", "team=a"]);
     assert!(
         shown["replicas"] == 2
             && shown["durability"] == "write-through"
@@ -190,10 +190,8 @@ fn growth(roles: &Roles, plugin: &Controller, id: &str) {
         segment_bytes: bytes,
         ..Default::default()
     };
-    let addresses: Vec<_> = roles.managers.split(',').map(str::to_owned).collect();
-    let managers = async || quoin_rpc::Managers::new(&addresses).unwrap();
     let volume = call(async {
-        managers().await.cluster(async |mut to| to.create_volume(request.clone()).await).await
+        crate::identity::managers(roles).cluster(async |mut to| to.create_volume(request.clone()).await).await
     });
     let id = VolumeHandle::from(volume.unwrap().reference()).to_string();
     assert_eq!(plugin.expand(&id, 3 * SIZE).unwrap(), 3 * SIZE);
@@ -255,13 +253,13 @@ fn health(roles: &mut Roles, plugin: &Controller, id: &str) {
             assert_eq!(plugin.expand(id, 2 * SIZE).unwrap(), 2 * SIZE, "it grows without a copy");
         }
     }
-    (1..=3).for_each(|number| roles.kill(&format!("manager-{number}")));
+    roles.kill("manager-1");
     refused(plugin.delete(id), Code::Unavailable, "no cluster manager");
 }
 
 #[test]
 fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublished() {
-    let mut roles = Roles::start_on_network();
+    let mut roles = Roles::setup().on_network().start();
     let (first, second) = (roles.start_gateway("gateway-a"), roles.start_gateway("gateway-b"));
     let plugin = start(&roles);
     let [id, other] = ["v", "w"].map(|name| plugin.create(name, SIZE, &block()).unwrap());
@@ -276,8 +274,7 @@ fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublis
     let (mut reader, mut writer) = (Nbd::open(first, "v").unwrap(), Nbd::open(first, "v").unwrap());
 
     // The gateway hears nothing of the fence, and still reaches all copies.
-    (1..=3)
-        .for_each(|number| roles.network().set("gateway-a", &format!("manager-{number}"), Link::PARTITION));
+    roles.network().set("gateway-a", "manager-1", Link::PARTITION);
     writer.write(0, &[1; 4096]).unwrap();
     refused(plugin.publish(&id, "gateway-b", &block()), Code::FailedPrecondition, "gateway-a");
     drop(plugin);
@@ -304,7 +301,7 @@ fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublis
 
 #[test]
 fn a_fence_gets_past_a_hung_manager_and_a_steward_that_reaches_no_copy() {
-    let mut roles = Roles::start_on_network();
+    let mut roles = Roles::setup().managers(3).on_network().start();
     let [first, ..] = ["gateway-a", "gateway-b", "gateway-c"].map(|name| roles.start_gateway(name));
     roles.quoin(&["manager", "transfer-leader", "2"]).ok();
     let id = start(&roles).create("v", SIZE, &block()).unwrap();

@@ -5,7 +5,7 @@ use crate::csi_controller::{block, listed, map, refused};
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::*;
 use quoin_e2e::csi::{Controller, at_least, call, capability, content_source};
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 use std::net::SocketAddr;
 use tonic::Code;
 
@@ -17,7 +17,7 @@ const EXTENT: i64 = 64 << 10;
 fn with_volume() -> (Roles, Controller, SocketAddr, String, Nbd) {
     let mut roles = Roles::start();
     let gateway = roles.start_gateway("gateway-a");
-    let plugin = Controller::start(&roles.managers, &roles.beside("csi.sock"), &[]);
+    let plugin = Controller::start(&roles, &[]);
     let id = plugin.create("db", SIZE, &block()).unwrap();
     plugin.publish(&id, "gateway-a", &block()).unwrap();
     let mut live = Nbd::open(gateway, "db").unwrap();
@@ -33,7 +33,7 @@ fn snapshots(plugin: &Controller, source: &str) -> Vec<String> {
 
 fn until_nothing_is_left(roles: &Roles) {
     until("all volumes to be gone", PATIENCE, || {
-        let all = roles.quoin(&["volume", "list", "--all", "--output", "json"]).ok().json();
+        let all = roles.json(&["volume", "list", "--all"]);
         if all["volumes"] == serde_json::json!([]) { Ok(()) } else { Err(all.to_string()) }
     });
 }
@@ -90,7 +90,7 @@ fn claims_are_cloned_and_restored_even_after_their_source_is_deleted() {
     assert_eq!(first_block(&copy.volume_id, "copy"), [2; 4096]);
     plugin.delete(&copy.volume_id).unwrap();
     until("the full clone to be all that is left", PATIENCE, || {
-        let all = roles.quoin(&["volume", "list", "--all", "--output", "json"]).ok().json();
+        let all = roles.json(&["volume", "list", "--all"]);
         if all["volumes"].as_array().unwrap().len() == 1 { Ok(()) } else { Err(all.to_string()) }
     });
     assert_eq!(restore(at_least(2 * SIZE)).unwrap(), restored, "a retry");

@@ -1,7 +1,7 @@
 //! `quoin dev` itself: stopping and starting it, and controlling it from another terminal.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, http, processes, quoin, run, until};
+use quoin_e2e::{Cluster, Dev, http, processes, quoin, run, until};
 
 #[test]
 fn ctrl_c_stops_everything_with_0_and_the_next_start_brings_the_same_data_until_reset() {
@@ -42,7 +42,7 @@ fn start_stop_and_kill_act_from_another_terminal() {
     dev.control("start", "storage-node-2").ok();
     assert_ne!(dev.pid("storage-node-2").unwrap(), pid);
     assert_eq!(dev.control("start", "storage-node-2").code, Some(1), "it runs already");
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 
     let pid = dev.pid("cluster-manager-1").unwrap();
     dev.control("kill", "cluster-manager-1").ok();
@@ -54,7 +54,7 @@ fn start_stop_and_kill_act_from_another_terminal() {
     assert!(dev.try_nbd("vol1").is_err());
     dev.control("start", "gateway-1").ok();
     assert_eq!(http::get(dev.admin("gateway-1"), "/readyz").unwrap().0, 200);
-    let mut nbd = until("the export", PATIENCE, || dev.try_nbd("vol1").map_err(|error| error.to_string()));
+    let mut nbd = dev.nbd();
     assert_eq!(nbd.read(0, 4096).unwrap(), [1; 4096]);
 
     assert_eq!(dev.control("stop", "storage-node-9").code, Some(3));
@@ -72,7 +72,7 @@ fn start_stop_and_kill_act_from_another_terminal() {
 
 #[test]
 fn the_dev_cluster_in_the_working_directory_is_found_by_itself() {
-    let dev = Dev::start(&["--size", "64MiB"]);
+    let dev = Dev::start_open(&["--size", "64MiB"]);
     // `quoin` looks for ./quoin-dev.
     let here = dev.beside("elsewhere");
     std::fs::create_dir(&here).unwrap();

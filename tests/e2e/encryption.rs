@@ -3,14 +3,14 @@
 use crate::PATIENCE;
 use crate::csi_controller::{block, map, refused};
 use crate::snapshot_reads::assert_refused;
-use crate::sources::{assert_contains, open, trim, until_unused};
+use crate::sources::{assert_contains, open, trim};
 use quoin_csi::v1::CreateVolumeRequest;
 use quoin_e2e::csi::{Controller, at_least, call, content_source};
 use quoin_e2e::iscsi::raw::{Connection, flag};
 use quoin_e2e::iscsi::run_tool;
 use quoin_e2e::manual::{example, shell};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, Nbd, Roles, files, http, keys, program, run};
+use quoin_e2e::{Cluster, Dev, Nbd, Roles, files, http, keys, program, run};
 use serde_json::Value;
 use std::fs;
 use std::ops::Range;
@@ -143,7 +143,6 @@ fn snapshots_clones_and_rollbacks_work_and_a_clone_with_a_new_key_outlives_the_o
     dev.quoin(&[&export[..], &["--keys-dir", dir.to_str().unwrap()]].concat()).ok();
     assert!(fs::read(&file).unwrap() == monday);
 
-    until_unused(&dev, "db");
     dev.quoin(&["volume", "rollback", "db", "monday", "--yes", "--wait"]).ok();
     assert_contains(&dev, "db", &monday);
 
@@ -194,7 +193,7 @@ fn a_missing_or_wrong_key_is_named_and_takes_the_volume_from_nobody() {
     assert!(roles.quoin(&["volume", "show", "db"]).ok().stdout.contains("with key tenant-a"));
     Nbd::open(first, "db").unwrap().write_fua(0, &text(SECRET, 4096)).unwrap();
     let attachment = || {
-        let volume = roles.quoin(&["volume", "show", "db", "--output", "json"]).ok().json();
+        let volume = roles.json(&["volume", "show", "db"]);
         (volume["epoch"].clone(), volume["attachment"]["gateway"].clone())
     };
     let before = attachment();
@@ -255,7 +254,7 @@ fn a_storage_class_encrypts_its_volumes_and_their_clones_stay_encrypted() {
     let mut roles = Roles::start();
     let setting = keys::provide(&roles.beside("keys"), &["tenant-a"]);
     roles.start_gateway_with("gateway-1", &setting);
-    let plugin = Controller::start(&roles.managers, &roles.beside("csi.sock"), &[]);
+    let plugin = Controller::start(&roles, &[]);
     let create = |name: &str, parameters: &[(&str, &str)], from: Option<&str>| {
         let request = CreateVolumeRequest {
             name: name.to_owned(),
@@ -272,12 +271,11 @@ fn a_storage_class_encrypts_its_volumes_and_their_clones_stay_encrypted() {
     assert_eq!(create("pvc-1", &class, None).unwrap(), id);
     create("pvc-2", &[], Some(&id)).unwrap();
     for name in ["pvc-1", "pvc-2"] {
-        let shown = roles.quoin(&["volume", "show", name, "--output", "json"]).ok().json();
+        let shown = roles.json(&["volume", "show", name]);
         assert_eq!(shown["encryption"]["key"], "tenant-a");
     }
     create("thin", &class, Some(&id)).unwrap();
-    let keys_of =
-        |name| roles.quoin(&["volume", "show", name, "--output", "json"]).ok().json()["encryption"].take();
+    let keys_of = |name| roles.json(&["volume", "show", name])["encryption"].take();
     assert_eq!(keys_of("thin"), keys_of("pvc-1"));
     create("plain", &[], None).unwrap();
     refused(create("plain", &class, None), Code::AlreadyExists, "different settings");
@@ -295,6 +293,9 @@ fn the_examples_of_the_manual_work() {
         format!("managers = '{}'\nkeys_dir = '{keys}'", dev.managers()),
     )
     .unwrap();
+    // On a manager's machine, commands find the CA.
+    let manager = dev.dir().join("config/cluster-manager-1.toml");
+    fs::copy(manager, dir.join("etc/quoin/cluster-manager.toml")).unwrap();
     keys::provide(keys.as_ref(), &["tenant-a", "tenant-a-2027", "tenant-b"]);
     for text in ["volume create db", "snapshot export", "--from db", "volume rewrap"] {
         shell(&dir, &example("docs/operations/encryption.md", text).replace("100GiB", "16MiB"), PATIENCE)

@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::nbd::{Command, NbdError};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 
 #[test]
 fn a_second_gateway_is_refused_while_the_first_has_clients_and_fences_it_when_it_is_gone() {

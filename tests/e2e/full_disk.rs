@@ -7,7 +7,7 @@ use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_e2e::csi::{Controller, capability};
 use quoin_e2e::dev::healths;
 use quoin_e2e::nbd::NbdError;
-use quoin_e2e::{Dev, Nbd, http, program, run, until};
+use quoin_e2e::{Cluster, Dev, Nbd, http, program, run, until};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -139,8 +139,8 @@ fn node_that_writes_can_do_without(dev: &Dev) -> u32 {
 
 #[test]
 fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again() {
-    let mut dev = Dev::start(&["--size", &format!("{VOLUME_MIB}MiB")]);
-    dev.until_healthy(PATIENCE);
+    let mut dev = Dev::start_with_defaults(&["--secure", "--size", &format!("{VOLUME_MIB}MiB")]);
+    dev.until_healthy();
     dev.interrupt().ok();
     let small = Small::mount();
     move_data(&dev, &small, "storage-node");
@@ -155,7 +155,7 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
         let failed = VOLUME_MIB - written.len() as u64;
         if said.contains(&format!("{failed} of its requests failed")) { Ok(()) } else { Err(said) }
     });
-    let plugin = Controller::start(&dev.managers(), &dev.beside("csi.sock"), &[]);
+    let plugin = Controller::start(&dev, &[]);
     let create = || plugin.create("more", 64 << 20, &capability(None, Mode::SingleNodeWriter));
     let refused = create().unwrap_err();
     assert!(
@@ -182,15 +182,15 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
     until("writes to work again", PATIENCE, || {
         nbd.write(next * MIB, &content(next, 6)).map_err(|error| error.to_string())
     });
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     assert!(nbd.read(next * MIB, MIB as u32).unwrap() == content(next, 6));
 }
 
 /// A copy that was away may find the disk full when it returns.
 #[test]
 fn a_copy_that_lacks_room_waits_and_is_whole_once_there_is_some() {
-    let mut dev = Dev::start(&["--size", &format!("{VOLUME_MIB}MiB")]);
-    dev.until_healthy(PATIENCE);
+    let mut dev = Dev::start_with_defaults(&["--secure", "--size", &format!("{VOLUME_MIB}MiB")]);
+    dev.until_healthy();
     dev.interrupt().ok();
     let small = Small::mount();
     move_data(&dev, &small, "storage-node");
@@ -210,7 +210,7 @@ fn a_copy_that_lacks_room_waits_and_is_whole_once_there_is_some() {
     overwrite_and_read(&mut nbd, &written, 2);
     fs::remove_file(small.path("filler")).unwrap();
     fs::remove_file(small.path("more")).unwrap();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     dev.kill_node(1);
     for mib in written {
         assert!(nbd.read(mib * MIB, MIB as u32).unwrap() == content(mib, 2), "MiB {mib}");
@@ -220,13 +220,13 @@ fn a_copy_that_lacks_room_waits_and_is_whole_once_there_is_some() {
 /// Managers have blocks in reserve for their own data, so they outlast a full disk.
 #[test]
 fn cluster_managers_on_a_full_filesystem_still_answer() {
-    let mut dev = Dev::start(&[]);
-    dev.until_healthy(PATIENCE);
+    let mut dev = Dev::start_with_defaults(&["--secure"]);
+    dev.until_healthy();
     dev.interrupt().ok();
     let small = Small::mount();
     move_data(&dev, &small, "cluster-manager");
     dev.start_again(&[]);
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     let managers = || (1..=3).map(|number| dev.pid(&format!("cluster-manager-{number}"))).collect::<Vec<_>>();
     let before = managers();
     small.fill("filler", FILESYSTEM_MIB);
@@ -242,14 +242,14 @@ fn cluster_managers_on_a_full_filesystem_still_answer() {
         let is_new = now.iter().zip(&before).all(|(now, before)| now.is_some() && now != before);
         if is_new { Ok(()) } else { Err(format!("{now:?}")) }
     });
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     assert_eq!(dev.status()["volumes"].as_array().unwrap().len(), 51);
 }
 
 #[test]
 fn a_cluster_starts_again_on_a_full_filesystem() {
-    let mut dev = Dev::start(&["--size", &format!("{VOLUME_MIB}MiB")]);
-    dev.until_healthy(PATIENCE);
+    let mut dev = Dev::start_with_defaults(&["--secure", "--size", &format!("{VOLUME_MIB}MiB")]);
+    dev.until_healthy();
     dev.interrupt().ok();
     let small = Small::mount();
     for role in ["cluster-manager", "storage-node"] {

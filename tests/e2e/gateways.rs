@@ -1,7 +1,7 @@
 //! An operator sees which gateways exist and who uses a volume, and releases the volumes of a gateway that is gone.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, until};
+use quoin_e2e::{Cluster, Dev, until};
 use serde_json::{Value, json};
 
 /// Waits until a command's JSON has `expected` at `pointer`.

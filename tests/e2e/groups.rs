@@ -5,12 +5,12 @@ use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::*;
 use quoin_e2e::csi::{Controller, call, capability};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 use serde_json::Value;
 use tonic::Code;
 
 fn snapshots(roles: &Roles) -> Vec<Value> {
-    let listed = roles.quoin(&["snapshot", "list", "--output", "json"]).ok().json();
+    let listed = roles.json(&["snapshot", "list"]);
     listed["snapshots"].as_array().expect("snapshots").clone()
 }
 
@@ -56,7 +56,7 @@ fn a_gateway_that_hangs_does_not_stop_the_clients_of_another() {
 fn kubernetes_takes_finds_and_deletes_a_group() {
     let mut roles = Roles::start();
     roles.start_gateway("gateway-a");
-    let plugin = Controller::start(&roles.managers, &roles.beside("csi.sock"), &[]);
+    let plugin = Controller::start(&roles, &[]);
     let block = capability(None, Mode::SingleNodeWriter);
     let [a, b, c] = ["pvc-a", "pvc-b", "pvc-c"].map(|name| plugin.create(name, 16 << 20, &block).unwrap());
     let create = |name: &str, sources: &[&str]| {

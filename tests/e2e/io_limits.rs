@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use quoin_e2e::clock::now;
 use quoin_e2e::iscsi::run_tool;
 use quoin_e2e::nbd::Command;
-use quoin_e2e::{Dev, http, until};
+use quoin_e2e::{Cluster, Dev, http, until};
 
 const IOPS: f64 = 100.0;
 
@@ -41,7 +41,5 @@ fn nbd_and_iscsi_share_one_limit_which_can_be_removed_while_they_wait() {
     assert!(shown.contains("100 IOPS and 10 MiB/s, with a burst of 100 ms; held back for"), "{shown}");
     assert!(dev.json(&["volume", "limit", "db", "--none"])["limits"].is_null());
     (0..1000).for_each(|_| assert_eq!(nbd.receive().unwrap().1.unwrap(), [7; 4096]));
-    until("the gateway to drop the limits", PATIENCE, || {
-        held_back().err().ok_or_else(|| "it has them".to_owned())
-    });
+    assert!(held_back().is_err(), "the gateway still has the limits");
 }

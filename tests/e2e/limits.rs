@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::command::binary;
 use quoin_e2e::processes::{memory, until_gone};
-use quoin_e2e::{Dev, Nbd, http, until};
+use quoin_e2e::{Cluster, Dev, Nbd, http, until};
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
@@ -94,7 +94,7 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 fn strangers_get_no_memory_and_keep_nobody_out() {
     const OPEN_FILES: u32 = 300;
     let dir = tempfile::tempdir().unwrap();
-    let options = ["--managers", "1", "--nodes", "1", "--size", "64MiB"];
+    let options = ["--nodes", "1", "--size", "64MiB"];
     let mut dev = Dev::start_program(with_open_files(dir.path(), OPEN_FILES, OPEN_FILES), &options);
     let data: SocketAddr = nodes(&dev)[0]["data_address"].as_str().unwrap().parse().unwrap();
 

@@ -1,14 +1,10 @@
 //! What the commands for clones and rollbacks say and refuse. `sources` checks the data through crashes and moves.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, Ran, until};
+use quoin_e2e::{Cluster, Dev, Ran, until};
 
-/// Runs a command, once the gateway has reported that the clients of the test are gone.
 fn quoin(dev: &Dev, command: &str) -> Ran {
-    until("the clients to be gone", PATIENCE, || {
-        let ran = dev.quoin(&command.split(' ').collect::<Vec<_>>());
-        if ran.stderr.contains("is attached to gateway") { Err(ran.stderr) } else { Ok(ran) }
-    })
+    dev.quoin(&command.split(' ').collect::<Vec<_>>())
 }
 
 fn first_byte(dev: &Dev, volume: &str) -> u8 {

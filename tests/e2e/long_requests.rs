@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::nbd::Command;
-use quoin_e2e::{Dev, until};
+use quoin_e2e::{Cluster, Dev, until};
 use std::time::Duration;
 
 const GIB: u64 = 1 << 30;

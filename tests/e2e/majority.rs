@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::nbd::{Command, NbdError};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, Nbd, Roles, until};
+use quoin_e2e::{Cluster, Dev, Nbd, Roles, until};
 use std::time::Duration;
 
 #[test]
@@ -51,7 +51,7 @@ fn writes_wait_while_two_nodes_are_gone_and_the_status_says_why() {
     assert_eq!(nbd.read(4096, 4096).unwrap(), [2; 4096]);
     assert_eq!(nbd.read(0, 4096).unwrap(), [1; 4096]);
     dev.control("start", "storage-node-3").ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 }
 
 /// A client that considers a connection broken repeats its unanswered requests on another one.

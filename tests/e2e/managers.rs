@@ -2,7 +2,7 @@
 //! them.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, Nbd, Roles, http, quoin, run, until};
+use quoin_e2e::{Cluster, Dev, Nbd, Roles, http, quoin, run, until};
 use serde_json::Value;
 use std::fs;
 
@@ -35,7 +35,7 @@ fn leader(dev: &Dev) -> u64 {
 
 #[test]
 fn another_manager_leads_when_an_operator_wants_it() {
-    let dev = Dev::start(&["--nodes", "1", "--size", "64MiB"]);
+    let dev = Dev::start(&["--managers", "3", "--nodes", "1", "--size", "64MiB"]);
     for _ in 0..3 {
         let (former, next) = (leader(&dev), leader(&dev) % 3 + 1);
         let done = dev.json(&["manager", "transfer-leader", &next.to_string()]);
@@ -58,7 +58,7 @@ fn another_manager_leads_when_an_operator_wants_it() {
 
 #[test]
 fn a_volume_survives_a_manager_that_comes_back_with_an_empty_directory() {
-    let dev = Dev::start(&["--size", "64MiB"]);
+    let dev = Dev::start(&["--managers", "3", "--size", "64MiB"]);
     let before = voting(&dev, 3);
     let number = |n: u32| format!("cluster-manager-{n}");
     dev.control("stop", &number(1)).ok();
@@ -86,7 +86,7 @@ fn a_volume_survives_a_manager_that_comes_back_with_an_empty_directory() {
 
 #[test]
 fn a_manager_does_not_start_with_another_id_than_its_directory_has() {
-    let mut dev = Dev::start(&["--size", "64MiB"]);
+    let mut dev = Dev::start(&["--managers", "3", "--size", "64MiB"]);
     dev.interrupt().ok();
     let config = dev.dir().join("config/cluster-manager-1.toml");
     let text = fs::read_to_string(&config).unwrap();
@@ -98,7 +98,7 @@ fn a_manager_does_not_start_with_another_id_than_its_directory_has() {
 /// Two of three managers are lost for good. The third one knows everything that matters here, and becomes the only one.
 #[test]
 fn a_cluster_is_recovered_from_one_manager_and_takes_in_the_others() {
-    let mut dev = Dev::start(&["--size", "64MiB"]);
+    let mut dev = Dev::start(&["--managers", "3", "--size", "64MiB"]);
     voting(&dev, 3);
     dev.nbd().write(0, &[7; 8192]).unwrap();
     let directory = dev.dir().join("data/cluster-manager-1");
@@ -145,7 +145,7 @@ pub(crate) fn until_it_succeeds(roles: &Roles, command: &[&str]) {
 /// volume when the storage nodes start.
 #[test]
 fn abandoned_managers_do_not_take_the_cluster_back() {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().managers(3).start();
     let address = roles.start_gateway("gateway-1");
     roles.quoin(&["volume", "create", "old", "--size", "16MiB"]).ok();
     Nbd::open(address, "old").unwrap().write_fua(0, &[1; 4096]).unwrap();
@@ -184,7 +184,7 @@ fn abandoned_managers_do_not_take_the_cluster_back() {
 
 #[test]
 fn nodes_and_gateways_find_managers_that_their_settings_do_not_name() {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().managers(3).start();
     let address = roles.start_gateway("gateway-1");
     let mut addresses: Vec<String> = roles.managers.split(',').map(str::to_owned).collect();
     for number in [2, 3] {

@@ -4,12 +4,12 @@
 use crate::PATIENCE;
 use quoin_e2e::manual::{example, shell};
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Dev, Nbd, Roles};
+use quoin_e2e::{Cluster, Dev, Nbd, Roles};
 use std::fs;
 
 #[test]
 fn volumes_are_managed_on_a_machine_that_has_only_the_file_of_a_role() {
-    let dev = Dev::start(&["--size", "64MiB"]);
+    let dev = Dev::start_open(&["--size", "64MiB"]);
     let dir = dev.beside("machine");
     fs::create_dir_all(dir.join("etc/quoin")).unwrap();
     fs::write(dir.join("etc/quoin/storage-node-sdb.toml"), format!("managers = '{}'", dev.managers()))

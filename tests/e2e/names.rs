@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::nbd::NbdError;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 
 const IN_USE: &str = "the name `host-1` is in use by another gateway";
 

@@ -4,7 +4,7 @@ use crate::PATIENCE;
 use quoin_e2e::certificates::{Authority, share_key};
 use quoin_e2e::nbd::NbdError;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Nbd, Ran, Roles, program, run, until};
+use quoin_e2e::{Cluster, Nbd, Ran, Roles, program, run, until};
 use serde_json::Value;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ fn start() -> (Roles, String) {
 }
 
 fn show(roles: &Roles, volume: &str) -> Value {
-    roles.quoin(&["volume", "show", volume, "--output", "json"]).ok().json()
+    roles.json(&["volume", "show", volume])
 }
 
 fn nbdinfo(uri: &str) -> Ran {

@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::files::find;
 use quoin_e2e::manual::{example, shell};
-use quoin_e2e::{Dev, program, run, target};
+use quoin_e2e::{Cluster, Dev, program, run, target};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

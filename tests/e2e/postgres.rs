@@ -8,7 +8,7 @@ use crate::PATIENCE;
 use crate::backups::{bucket::Bucket, write};
 use quoin_e2e::processes::{self, Signal};
 use quoin_e2e::s3_proxy::Fate;
-use quoin_e2e::{Background, Dev, Ran, Roles, program, run, until};
+use quoin_e2e::{Background, Cluster, Dev, Ran, Roles, program, run, until};
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;

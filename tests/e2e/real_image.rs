@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::dev::healths;
 use quoin_e2e::image::Image;
-use quoin_e2e::{Background, Dev, image, program, run, until};
+use quoin_e2e::{Background, Cluster, Dev, image, program, run, until};
 use std::fs;
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
@@ -49,7 +49,7 @@ fn write_and_kill(dev: &Dev, image: &Image) -> (f64, f64) {
 
 #[test]
 fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_changed() {
-    let mut dev = Dev::start(&["--size", "256MiB"]);
+    let mut dev = Dev::start_open(&["--size", "256MiB"]);
     let dir = dev.beside("data");
     fs::create_dir(&dir).unwrap();
     let image = image::ext4(&dir);
@@ -79,7 +79,7 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
         if shown && said { Ok(()) } else { Err(format!("{seen:?} {words}")) }
     });
     dev.restart_with("storage-node-2", "resync_rate", None);
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     let pulled = dev.node_metric(2, "resync_pulled_bytes_total").unwrap();
     println!(
         "node-2 missed {:.1} to {:.1} of {:.1} MiB written and pulled {:.1} MiB",
@@ -102,7 +102,7 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
     nbd.flush().unwrap();
     drop(nbd);
     dev.control("start", "storage-node-1").ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     let (pulled, changed) =
         (dev.node_metric(1, "resync_pulled_bytes_total").unwrap(), f64::from(CHANGED) / 16.0);
     println!("node-1 missed {changed} MiB in {CHANGED} extents and pulled {:.1} MiB", pulled / MIB);
@@ -113,7 +113,7 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
         dev.kill_node(other);
         compare(&image, &uri);
         dev.control("start", &format!("storage-node-{other}")).ok();
-        dev.until_healthy(PATIENCE);
+        dev.until_healthy();
     }
 
     // A gateway reads from the nodes that were fast recently, so node-2's copy is only certain to be read when it is alone.
@@ -150,6 +150,6 @@ fn one_of_three_nodes_may_be_missing_at_the_start() {
     nbd.write_fua(4096, &[8; 4096]).unwrap();
     drop(nbd);
     dev.control("start", "storage-node-3").ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     dev.interrupt().ok();
 }

@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
-use quoin_e2e::{Load, Nbd, Ran, Roles, keys, until};
+use quoin_e2e::{Cluster, Load, Nbd, Ran, Roles, keys, until};
 use serde_json::Value;
 use std::fs;
 
@@ -79,7 +79,7 @@ fn settings(roles: &Roles) -> Vec<Value> {
 
 #[test]
 fn all_managers_are_lost_while_clients_write_and_one_copy_is_behind() {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().managers(3).start();
     let address = roles.start_gateway("gateway-1");
     roles
         .quoin(&["volume", "create", "db", "--size", "20GiB", "--durability", "write-through", "--local"])
@@ -93,7 +93,7 @@ fn all_managers_are_lost_while_clients_write_and_one_copy_is_behind() {
     roles.quoin(&["policy", "set", "rare", "--every", "366d", "--keep", "yearly=3"]).ok();
     roles.quoin(&["volume", "set", "db", "--policy", "rare"]).ok();
     until("the policy's first snapshot", PATIENCE, || {
-        let shown = roles.quoin(&["policy", "show", "rare", "--output", "json"]).ok().json();
+        let shown = roles.json(&["policy", "show", "rare"]);
         if shown["volumes"][0]["snapshots"] == 1 { Ok(()) } else { Err(shown.to_string()) }
     });
     roles.kill("node-3");
@@ -126,7 +126,7 @@ fn all_managers_are_lost_while_clients_write_and_one_copy_is_behind() {
 
 #[test]
 fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_again() {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().managers(3).start();
     let setting = keys::provide(&roles.beside("keys"), &["tenant-a"]);
     let address = roles.start_gateway_with("gateway-1", &setting);
     roles.quoin(&["volume", "create", "secret", "--size", "64MiB", "--encrypt", "tenant-a"]).ok();

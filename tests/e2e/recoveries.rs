@@ -4,13 +4,13 @@ use crate::PATIENCE;
 use crate::managers::until_it_succeeds;
 use crate::rebuild::{MANAGERS, NODES, inventory, rebuild, start_all};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 use std::fs;
 use std::net::SocketAddr;
 
 /// A cluster whose volume `db` begins with ones, its gateway, and a client. Managers 1 and 2 know of them.
 fn cluster() -> (Roles, SocketAddr, Nbd) {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().managers(3).start();
     let gateway = roles.start_gateway("gateway-1");
     roles.quoin(&["volume", "create", "db", "--size", "16MiB"]).ok();
     let client = overwrite(gateway, 0);

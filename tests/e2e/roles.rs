@@ -2,11 +2,11 @@
 
 use crate::PATIENCE;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Nbd, Roles, http, processes, quoin, run, until};
+use quoin_e2e::{Cluster, Nbd, Roles, http, processes, quoin, run, until};
 
 #[test]
 fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().managers(3).start();
     let nbd_address = roles.start_gateway("gateway-a");
     let metrics = [
         ("manager-1", "quoin_manager_raft_term"),
@@ -39,13 +39,13 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     nbd.write(4096, &[2; 4096]).unwrap();
     // It said good-bye. If that was lost, the managers notice after three heartbeats.
     until("the managers to miss node-3", PATIENCE, || {
-        let node = roles.quoin(&["node", "show", "node-3", "--output", "json"]).ok().json();
+        let node = roles.json(&["node", "show", "node-3"]);
         if node["health"] == "unreachable" { Ok(()) } else { Err(node.to_string()) }
     });
     // If the leader changes, the next one has never heard from the node. It must still know that the node is gone, and
     // give it no copies.
     roles.terminate("manager-1", PATIENCE).ok();
-    let node = roles.quoin(&["node", "show", "node-3", "--output", "json"]).ok().json();
+    let node = roles.json(&["node", "show", "node-3"]);
     assert_eq!(node["health"], "unreachable", "{node}");
     let volume = ["volume", "create", "w", "--size", "64MiB", "--replicas", "2", "--output", "json"];
     let volume = roles.quoin(&volume).ok().json();

@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use quoin_e2e::load::Plan;
 use quoin_e2e::nbd::{Nbd, NbdError};
 use quoin_e2e::pattern::{self, BLOCK};
-use quoin_e2e::{Background, Dev, Load, until};
+use quoin_e2e::{Background, Cluster, Dev, Load, until};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -90,7 +90,7 @@ fn scrubbing_node(dev: &Dev) -> Background {
     let mut command = quoin_e2e::quoin(&["storage-node", "--config", &config]);
     command.args(["--scrub-rate", "64MiB", "--scrub-interval", "1s"]);
     let node = Background::start_with_stderr(&mut command, log);
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     node
 }
 
@@ -140,7 +140,7 @@ fn rot_is_found_and_repaired_under_clients_that_notice_nothing() {
     assert_eq!(work.errors, [""; 0], "no client may see an error");
     work.verify(&mut nbd).unwrap();
     check_cold(&mut nbd).unwrap();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     let log = fs::read_to_string(dev.beside("node-1.log")).unwrap();
     for words in ["the map entry of extent", "is damaged", "a damaged extent was repaired"] {
         assert!(log.contains(words), "the log does not say \"{words}\":\n{log}");
@@ -182,7 +182,7 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
     dev.control("start", "storage-node-2").ok();
     until_metric(&dev, 1, "damaged_extents", |damaged| damaged == 0.0);
     assert_eq!(nbd.read(COLD.start, MAPPED_BYTES as u32).unwrap(), content);
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     drop(node);
 }
 
@@ -196,7 +196,7 @@ fn damage_that_only_a_snapshot_keeps_is_shown_and_repaired_although_nobody_uses_
     dev.quoin(&["snapshot", "create", "vol1", "old"]).ok();
     nbd.write_fua(0, &[2; EXTENT as usize]).unwrap();
     drop(nbd);
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     dev.control("stop", "gateway-1").ok();
     // After an orderly stop, the journal has nothing that could mend the extent.
     dev.control("stop", "storage-node-1").ok();

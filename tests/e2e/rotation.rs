@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::load::{Load, Plan};
-use quoin_e2e::{Dev, until};
+use quoin_e2e::{Cluster, Dev, until};
 use std::fs;
 
 const MIB: u64 = 1 << 20;
@@ -27,7 +27,7 @@ fn a_copy_finishes_although_no_snapshot_lives_long_enough_to_be_copied() {
     fs::write(&config, format!("resync_rate = '2MiB'\n{}", fs::read_to_string(&config).unwrap())).unwrap();
     dev.control("stop", &process).ok();
     dev.control("start", &process).ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 
     let load = Load::start(dev.nbd_address(), "vol1", PLAN);
     dev.quoin(&["snapshot", "create", "vol1", "s0"]).ok();

@@ -1,7 +1,7 @@
 //! A volume with several segments: requests may cross them, and space is used only for written data.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, pattern, until};
+use quoin_e2e::{Cluster, Dev, pattern, until};
 
 const SEGMENT: u64 = 16 << 30;
 
@@ -36,11 +36,8 @@ fn requests_cross_from_one_segment_to_the_next() {
 
     // A fourth segment.
     dev.json(&["volume", "resize", "vol1", "--size", "50GiB"]);
-    let mut nbd = until("the export to grow", PATIENCE, || match dev.try_nbd("vol1") {
-        Ok(nbd) if nbd.size == 50 << 30 => Ok(nbd),
-        Ok(nbd) => Err(format!("{} bytes", nbd.size)),
-        Err(error) => Err(error.to_string()),
-    });
+    let mut nbd = dev.nbd();
+    assert_eq!(nbd.size, 50 << 30);
     nbd.write_fua(3 * SEGMENT - 128 * 1024, &content).unwrap();
 
     drop(nbd);
@@ -60,6 +57,6 @@ fn a_resize_succeeds_only_when_the_volume_has_grown() {
     let refused = dev.quoin(&["volume", "resize", "vol1", "--size", "20GiB", "--wait", "1s"]);
     assert!(refused.code != Some(0) && refused.stderr.contains("node-3"), "{refused:?}");
     dev.signal("storage-node-3", rustix::process::Signal::CONT);
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     assert_eq!(dev.json(&["volume", "resize", "vol1", "--size", "20GiB"])["size_bytes"], 20_u64 << 30);
 }

@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use quoin_e2e::nbd::Command;
 use quoin_e2e::pattern::{self, BLOCK};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, Nbd, http, quoin, run, until};
+use quoin_e2e::{Cluster, Dev, Nbd, http, quoin, run, until};
 
 const MIB: u64 = 1 << 20;
 const BLOCKS: u64 = MIB / BLOCK as u64;
@@ -58,7 +58,7 @@ fn check_disks(dev: &Dev) {
         let dir = dev.dir().join("data").join(&node).display().to_string();
         run(&mut quoin(&["disk", "check", &dir]), PATIENCE).ok();
         dev.control("start", &node).ok();
-        dev.until_healthy(PATIENCE);
+        dev.until_healthy();
     }
 }
 
@@ -85,7 +85,7 @@ fn large_data_is_lent_and_a_node_that_hangs_stores_what_it_was_lent() {
     // No node has more on loan than allowed.
     assert!(gateway_metric(&dev, "data_on_loan_bytes") <= 3.0 * ON_LOAN_MAX);
     dev.signal("storage-node-2", Signal::CONT);
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     verify(&mut nbd, 3, 300);
     check_disks(&dev);
 }

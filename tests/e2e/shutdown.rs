@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::guest::{Guest, HOST};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 
 const SERVERS: [(&str, &str); 2] = [("storage-node", "node-4"), ("gateway", "gateway-a")];
 const SETUP: &str = r#"

@@ -1,4 +1,4 @@
-//! One of three storage nodes is slow, and clients do not wait for it.
+//! One of three storage nodes is slow, and clients do not wait for it. Or a gateway is, and commands do.
 //!
 //! A client with one request in flight that waited for the node could never finish more requests than the node does.
 //! So the tests keep the node slow until such a client is far ahead of it.
@@ -7,7 +7,7 @@ use crate::PATIENCE;
 use quoin_e2e::clock::now;
 use quoin_e2e::network::Link;
 use quoin_e2e::record::{Clients, Plan};
-use quoin_e2e::{Nbd, Record, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Record, Roles, until};
 use std::time::Duration;
 
 /// The delay of the slow storage node.
@@ -63,7 +63,7 @@ fn with_clients(mut roles: Roles, fault: impl Fn(&Roles, &[Clients])) {
 
 #[test]
 fn clients_do_not_wait_for_a_storage_node_that_is_200_ms_away() {
-    with_clients(Roles::start_on_network(), |roles, clients| {
+    with_clients(Roles::setup().on_network().start(), |roles, clients| {
         roles.network().set("gateway-a", "node-2", Link::round_trip(DELAY));
         let begun = now();
         let round_trips = || begun.elapsed().div_duration_f64(DELAY) as u64;
@@ -74,8 +74,28 @@ fn clients_do_not_wait_for_a_storage_node_that_is_200_ms_away() {
 
 #[test]
 fn clients_do_not_wait_for_a_storage_node_with_a_slow_disk() {
-    with_clients(Roles::start_with_disk("node-2"), |roles, clients| {
+    with_clients(Roles::setup().slow_disk("node-2").start(), |roles, clients| {
         let _slow = roles.slow_disk(DELAY);
         until_ahead(clients, || roles.syncs() as u64);
     });
+}
+
+#[test]
+fn the_next_client_sees_what_a_command_has_done_although_the_gateway_is_far_from_the_managers() {
+    let mut roles = Roles::setup().on_network().start();
+    let gateway = roles.start_gateway("gateway-1");
+    roles.quoin(&["volume", "create", "db", "--size", "16MiB"]).ok();
+    roles.quoin(&["snapshot", "create", "db", "empty"]).ok();
+    let open = || Nbd::open(gateway, "db");
+    open().unwrap();
+    roles.network().set("gateway-1", "manager-1", Link::round_trip(Duration::from_millis(300)));
+    for mib in [20, 24, 28] {
+        roles.quoin(&["volume", "resize", "db", "--size", &format!("{mib}MiB")]).ok();
+        assert_eq!(open().unwrap().size, mib << 20);
+    }
+    open().unwrap().write_fua(0, &[7; 4096]).unwrap();
+    roles.quoin(&["volume", "rollback", "db", "empty", "--yes"]).ok();
+    assert_eq!(open().unwrap().read(0, 4096).unwrap(), [0; 4096]);
+    roles.quoin(&["volume", "delete", "db", "--yes"]).ok();
+    assert!(open().is_err());
 }

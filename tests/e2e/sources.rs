@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Background, Dev, Nbd, program, quoin, run, until};
+use quoin_e2e::{Background, Cluster, Dev, Nbd, program, quoin, run, until};
 use serde_json::Value;
 use std::fs;
 use std::ops::Range;
@@ -11,7 +11,7 @@ const MIB: usize = 1 << 20;
 const SIZE: usize = 64 * MIB;
 
 pub(crate) fn open(dev: &Dev, volume: &str) -> Nbd {
-    until("the volume to open", PATIENCE, || dev.try_nbd(volume).map_err(|error| error.to_string()))
+    dev.try_nbd(volume).unwrap()
 }
 
 /// Writes to a volume, and to its expected contents. No two blocks are alike.
@@ -45,12 +45,6 @@ fn until_shown(dev: &Dev, volume: &str, what: &str, is_so: impl Fn(&Value) -> bo
     until(what, 2 * PATIENCE, || {
         let ran = dev.quoin(&["volume", "show", volume, "--output", "json"]);
         if ran.code == Some(0) && is_so(&ran.json()) { Ok(()) } else { Err(format!("{ran:?}")) }
-    });
-}
-
-pub(crate) fn until_unused(dev: &Dev, volume: &str) {
-    until_shown(dev, volume, "the clients to leave", |volume| {
-        volume["attachment"]["clients"].as_u64().is_none_or(|clients| clients == 0)
     });
 }
 
@@ -103,10 +97,8 @@ fn a_rollback_survives_a_kill_at_each_step_and_can_be_undone() {
     drop(nbd);
 
     // It begins, but there is no majority for the mark.
-    until_unused(&dev, "vol1");
     ["storage-node-1", "storage-node-2"].into_iter().for_each(|node| dev.signal(node, Signal::STOP));
-    let arguments = ["volume", "rollback", "vol1", "monday", "--yes", "--manager", &dev.managers()];
-    let command = Background::start(&mut quoin(&arguments));
+    let command = Background::start(&mut dev.command(&["volume", "rollback", "vol1", "monday", "--yes"]));
     until_shown(&dev, "vol1", "the rollback to begin", |volume| volume["rolling_back"] == true);
     drop(command);
     dev.replace("cluster-manager-1", Signal::KILL);
@@ -130,7 +122,6 @@ fn a_rollback_survives_a_kill_at_each_step_and_can_be_undone() {
 
     let volume = dev.json(&["volume", "show", "vol1"]);
     let mark = volume["snapshots"][1]["name"].as_str().unwrap();
-    until_unused(&dev, "vol1");
     dev.quoin(&["volume", "rollback", "vol1", mark, "--yes", "--wait"]).ok();
     assert_contains(&dev, "vol1", &tuesday);
 }

@@ -3,12 +3,12 @@
 use crate::PATIENCE;
 use crate::identity::command;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, program, run, until};
+use quoin_e2e::{Cluster, Nbd, Roles, program, run, until};
 use std::fs;
 
 #[test]
 fn a_bundle_has_the_logs_and_figures_of_all_who_answer_and_no_secret_or_data() {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::setup().managers(3).start();
     command(&roles, "volume create db --size 64MiB").ok();
     let mut nbd = Nbd::open(roles.start_gateway("gateway-a"), "db").unwrap();
     nbd.write(0, &b"private!".repeat(512)).unwrap();

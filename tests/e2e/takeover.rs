@@ -7,7 +7,7 @@ use quoin_e2e::nbd::Command;
 use quoin_e2e::network::Link;
 use quoin_e2e::pattern::{self, BLOCK};
 use quoin_e2e::record::{Clients, Plan};
-use quoin_e2e::{Nbd, Record, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Record, Roles, until};
 use quoin_history::{Operation, What};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const LATE: u64 = 1 << 60;
 fn take_over(kept: Option<&str>) -> usize {
     let lost: Vec<&str> =
         ["node-1", "node-2", "node-3"].into_iter().filter(|node| Some(*node) != kept).collect();
-    let mut roles = Roles::start_on_network();
+    let mut roles = Roles::setup().managers(3).on_network().start();
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
     let (old, new) = (roles.start_gateway("gateway-a"), roles.start_gateway("gateway-b"));
     if let Some(node) = kept {

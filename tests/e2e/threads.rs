@@ -7,7 +7,7 @@ use quoin_e2e::iscsi::{Disk, run_tool};
 use quoin_e2e::load::Plan;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Load, Nbd, Qemu, Roles, pattern, program, run, until};
+use quoin_e2e::{Cluster, Load, Nbd, Qemu, Roles, pattern, program, run, until};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::Write;
@@ -31,7 +31,7 @@ fn threads(roles: &Roles) -> f64 {
 #[track_caller]
 fn until_shown(roles: &Roles, volume: &str, pointer: &str, expected: &Value) {
     until(&format!("{pointer} of {volume} to be {expected}"), PATIENCE, || {
-        let shown = roles.quoin(&["volume", "show", volume, "--output", "json"]).ok().json();
+        let shown = roles.json(&["volume", "show", volume]);
         if shown.pointer(pointer) == Some(expected) { Ok(()) } else { Err(shown.to_string()) }
     });
 }
@@ -88,7 +88,7 @@ fn tls_and_iscsi_reach_a_volume_on_the_second_thread() {
     let _first = Nbd::open(address, "a").unwrap();
 
     // The login starts the thread.
-    let shown = roles.quoin(&["volume", "show", "b", "--output", "json"]).ok().json();
+    let shown = roles.json(&["volume", "show", "b"]);
     let disk = Disk { portal, target: shown["iscsi"]["target_name"].as_str().unwrap().to_owned() };
     run_tool("qemu-io", &["--image-opts", &disk.options(INITIATOR), "-c", "write -P 7 16M 1M"]).ok();
     assert_eq!(threads(&roles), 2.0);

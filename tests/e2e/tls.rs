@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::certificates::{Authority, share_key};
-use quoin_e2e::{Nbd, Ran, Roles, pattern, program, run, until};
+use quoin_e2e::{Cluster, Nbd, Ran, Roles, pattern, program, run, until};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -4,7 +4,7 @@ use crate::PATIENCE;
 use crate::limits::wrapper;
 use quoin_e2e::files::entries;
 use quoin_e2e::iscsi::raw::Connection;
-use quoin_e2e::{Dev, http, program, run};
+use quoin_e2e::{Cluster, Dev, http, program, run};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -72,7 +72,7 @@ fn work(mut dev: Dev) {
         Connection::session(&dev.disk("vol1"), "iqn.2026-01.org.example:host-1").test_unit_ready(),
         None
     );
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     dev.quoin(&["snapshot", "delete", "vol1", "first"]).ok();
     for process in ["cluster-manager-1", "storage-node-1", "gateway-1", "mover-1"] {
         assert_eq!(http::get(dev.admin(process), "/metrics").unwrap().0, 200);
@@ -86,7 +86,7 @@ fn the_filters_allow_every_call_that_the_roles_make() {
     let path = program("strace", &[]).get_envs().find_map(|(_, path)| Some(path?.to_owned())).unwrap();
     let trace = dir.path().join("trace");
     let strace = format!("PATH='{}' exec strace -D -ff -qq -o '{}'", path.display(), trace.display());
-    let options = ["--managers", "1", "--size", "64MiB", "--iscsi", "--iscsi-listen", "127.0.0.1:0"];
+    let options = ["--size", "64MiB", "--iscsi", "--iscsi-listen", "127.0.0.1:0"];
     work(Dev::start_program(wrapper(dir.path(), &strace), &options));
 
     for (role, unit, usual) in [

@@ -4,7 +4,7 @@ use crate::PATIENCE;
 use crate::identity::command;
 use quoin_e2e::load::Plan;
 use quoin_e2e::network::Link;
-use quoin_e2e::{Load, Roles, until};
+use quoin_e2e::{Cluster, Load, Roles, until};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn until_printed(roles: &Roles, line: &str, is_complete: impl Fn(&str) -> bool) 
 
 #[test]
 fn slow_links_a_lost_majority_and_a_silent_gateway_are_named() {
-    let mut roles = Roles::start_on_network();
+    let mut roles = Roles::setup().on_network().start();
     command(&roles, "volume create db --size 64MiB").ok();
     until_diagnosed(&roles, &json!({ "cause": "detached", "figures": null }));
     let load = Load::start(roles.start_gateway("gateway-a"), "db", COMMITS);
@@ -72,7 +72,7 @@ fn slow_links_a_lost_majority_and_a_silent_gateway_are_named() {
 
 #[test]
 fn a_limit_and_a_slow_disk_are_named() {
-    let mut roles = Roles::start_with_disk("node-2");
+    let mut roles = Roles::setup().slow_disk("node-2").start();
     command(&roles, "volume create db --size 64MiB --iops 100").ok();
     let gateway = roles.start_gateway_with("gateway-a", "metrics_per_volume = true");
     let load = Load::start(gateway, "db", Plan { clients: 16, reads_of_ten: 10, ..COMMITS });

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// How often a condition is checked.
+/// The first pause between two checks of a condition.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// [`until`] doubles its pause up to this. Many checks start the program, and would slow down what they wait for.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// The current time.
 #[expect(clippy::disallowed_methods, reason = "the harness measures real processes in real time")]
@@ -30,11 +32,13 @@ pub fn think(time: Duration) {
 #[track_caller]
 pub fn until<T>(what: &str, within: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
     let begun = now();
+    let mut pause = LOOK_AGAIN;
     loop {
         match look() {
             Ok(found) => return found,
             Err(reason) if begun.elapsed() >= within => panic!("waited {within:?} for {what}: {reason}"),
-            Err(_) => pause(),
+            Err(_) => think(pause),
         }
+        pause = PAUSE_MAX.min(2 * pause);
     }
 }

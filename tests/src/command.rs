@@ -170,15 +170,14 @@ pub fn quoin(arguments: &[&str]) -> Command {
     without_settings(binary(), arguments)
 }
 
-/// The same as [`quoin`], for the last release.
+/// The same as [`quoin`], for the release with this commit.
 ///
 /// # Panics
-/// If it has not been built, or the caller is not in the module `upgrade`. On a clean checkout, the other tests run
-/// while the release is still being built.
-pub fn released_quoin(arguments: &[&str]) -> Command {
+/// If it has not been built, or the caller is not in the module `upgrade`. The other tests run without the releases.
+pub(crate) fn released_quoin(commit: &str, arguments: &[&str]) -> Command {
     let test = std::thread::current().name().unwrap_or_default().to_owned();
-    assert!(test.starts_with("upgrade::"), "{test} uses the last release: move it to the module `upgrade`");
-    let path = target().join("released/quoin");
+    assert!(test.starts_with("upgrade::"), "{test} uses a release: move it to the module `upgrade`");
+    let path = target().join("released").join(commit).join("quoin");
     assert!(path.exists(), "{} does not exist: run `cargo xtask released`", path.display());
     without_settings(path, arguments)
 }

@@ -1,12 +1,11 @@
 //! A CSI client, and a controller plugin for it.
 
-use crate::{Background, quoin, until};
+use crate::{Background, Cluster, quoin, until};
 use quoin_csi::v1::controller_client::ControllerClient;
 use quoin_csi::v1::snapshot_metadata_client::SnapshotMetadataClient;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
 use quoin_csi::v1::*;
-use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -70,10 +69,12 @@ pub struct Controller {
 
 impl Controller {
     /// Starts it with further `options`.
-    pub fn start(managers: &str, socket: &Path, options: &[&str]) -> Self {
-        let uri = format!("unix://{}", socket.display());
+    pub fn start(cluster: &impl Cluster, options: &[&str]) -> Self {
+        let uri = format!("unix://{}", cluster.beside("csi.sock").display());
         let process = Background::start(
-            quoin(&["csi", "controller", "--endpoint", &uri, "--managers", managers]).args(options),
+            quoin(&["csi", "controller", "--endpoint", &uri])
+                .args(cluster.member_flags("controller", "csi"))
+                .args(options),
         );
         Self { channel: connect(&uri), process }
     }

@@ -1,5 +1,6 @@
 //! A dev cluster for a test: `quoin dev` in its own directory.
 
+use crate::cluster::{Cluster, LIGHT};
 use crate::command::{Background, Ran, binary, program, quoin, run};
 use crate::iscsi::Disk;
 use crate::nbd::{Nbd, NbdError};
@@ -16,12 +17,12 @@ use tempfile::TempDir;
 pub const START: Duration = Duration::from_secs(60);
 /// How long other steps may take.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// The exit code of a command that no manager answers.
-const UNAVAILABLE: i32 = 4;
 
 /// A running (or just killed) dev cluster. Dropping it kills all its processes and removes its directory.
 pub struct Dev {
     program: PathBuf,
+    /// The options that every start gets.
+    base_options: Vec<String>,
     parent: TempDir,
     supervisor: Option<Background>,
     starts: u32,
@@ -29,52 +30,58 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Starts a cluster with three managers, three storage nodes and a gateway, and waits until it is ready.
+    /// Starts a secure cluster with three storage nodes, a gateway and a mover, and waits until it is ready. It has one
+    /// manager, unless the options ask for more.
     #[track_caller]
     pub fn start(options: &[&str]) -> Self {
         Self::start_program(binary(), options)
     }
 
-    /// The last link to the console that it has printed. Waits for the first, which follows the line "ready".
-    #[track_caller]
-    pub fn console_link(&self) -> String {
-        until("the link to the console", PATIENCE, || {
-            let output = self.output();
-            let is_link = |word: &&str| word.starts_with("http://") && word.contains("/#");
-            output.split_whitespace().rfind(is_link).map(str::to_owned).ok_or(output)
-        })
-    }
-
     /// The same as [`Dev::start`], with this `quoin` instead of the one that the other tests use.
     #[track_caller]
     pub fn start_program(program: PathBuf, options: &[&str]) -> Self {
-        let mut dev = Self::prepare(program, Some(Turn::take()));
-        dev.start_again(options);
-        dev
+        let mut base_options = light(options);
+        base_options.push("--secure".to_owned());
+        Self::prepare(program, base_options, Some(Turn::take())).started(options)
     }
 
-    /// Starts a second cluster with another `quoin`, to compare the two.
+    /// The same as [`Dev::start`], but nobody needs a certificate.
+    #[track_caller]
+    pub fn start_open(options: &[&str]) -> Self {
+        Self::prepare(binary(), light(options), Some(Turn::take())).started(options)
+    }
+
+    /// Starts the cluster that a user gets with these options.
+    #[track_caller]
+    pub fn start_with_defaults(options: &[&str]) -> Self {
+        Self::prepare(binary(), Vec::new(), Some(Turn::take())).started(options)
+    }
+
+    /// Starts a second cluster of the same kind, perhaps with another `quoin`.
     #[track_caller]
     pub fn start_beside(&self, program: PathBuf, options: &[&str]) -> Self {
-        let mut dev = Self::prepare(program, None);
-        dev.start_again(options);
-        dev
+        Self::prepare(program, self.base_options.clone(), None).started(options)
     }
 
-    fn prepare(program: PathBuf, turn: Option<Turn>) -> Self {
+    fn prepare(program: PathBuf, base_options: Vec<String>, turn: Option<Turn>) -> Self {
         let parent = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
-        Self { program, parent, supervisor: None, starts: 0, _turn: turn }
+        Self { program, base_options, parent, supervisor: None, starts: 0, _turn: turn }
     }
 
-    /// The same as [`Dev::start`], but with data that a released version wrote: an archive in `tests/data/released`.
+    #[track_caller]
+    fn started(mut self, options: &[&str]) -> Self {
+        self.start_again(options);
+        self
+    }
+
+    /// Starts a cluster that a released version wrote: an archive in `tests/data/released`.
     #[track_caller]
     pub fn start_with(archive: &str, options: &[&str]) -> Self {
-        let mut dev = Self::prepare(binary(), Some(Turn::take()));
+        let dev = Self::prepare(binary(), Vec::new(), Some(Turn::take()));
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released").join(archive);
         run(program("tar", &["-xf"]).arg(archive).arg("-C").arg(dev.parent.path()), PATIENCE).ok();
         fs::rename(dev.beside("q"), dev.beside("dev")).expect("the archive holds q");
-        dev.start_again(options);
-        dev
+        dev.started(options)
     }
 
     /// Starts `quoin dev` in the same directory after it has ended, and waits until it is ready.
@@ -84,6 +91,7 @@ impl Dev {
         self.starts += 1;
         let dir = self.dir().display().to_string();
         let mut arguments = vec!["dev", "--dir", &dir, "--nbd", "127.0.0.1:0"];
+        arguments.extend(self.base_options.iter().map(String::as_str));
         arguments.extend(options);
         let output = self.output_file();
         // The output goes to a file: processes that outlive a killed supervisor would keep a pipe open, and its reader
@@ -106,11 +114,6 @@ impl Dev {
         fs::canonicalize(self.parent.path()).expect("the directory exists").join("dev")
     }
 
-    /// A file or directory beside the cluster's, removed with it.
-    pub fn beside(&self, name: &str) -> PathBuf {
-        self.parent.path().join(name)
-    }
-
     fn output_file(&self) -> PathBuf {
         self.beside(&format!("output-{}.txt", self.starts))
     }
@@ -118,6 +121,13 @@ impl Dev {
     /// What `quoin dev` has printed since its last start.
     pub fn output(&self) -> String {
         fs::read_to_string(self.output_file()).unwrap_or_default()
+    }
+
+    /// The last link to the console that it has printed.
+    #[track_caller]
+    pub fn console_link(&self) -> String {
+        let is_link = |word: &&str| word.starts_with("http://") && word.contains("/#");
+        self.output().split_whitespace().rfind(is_link).expect("a link").to_owned()
     }
 
     fn state(&self) -> Value {
@@ -166,36 +176,6 @@ impl Dev {
         Nbd::open(self.nbd_address(), volume)
     }
 
-    /// The addresses of the cluster managers, in the form for `--manager`.
-    pub fn managers(&self) -> String {
-        let state = self.state();
-        let addresses = state["managers"].as_array().expect("managers");
-        addresses.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")
-    }
-
-    /// Runs `quoin …` against this cluster.
-    #[track_caller]
-    pub fn quoin(&self, arguments: &[&str]) -> Ran {
-        let managers = self.managers();
-        let ca = Some(self.dir().join("config/ca.pem")).filter(|ca| ca.exists());
-        run(
-            quoin(arguments).args(["--manager", &managers]).envs(ca.map(|ca| ("QUOIN_IDENTITY", ca))),
-            PATIENCE,
-        )
-    }
-
-    /// Runs `quoin … --output json` and returns its output.
-    #[track_caller]
-    pub fn json(&self, arguments: &[&str]) -> Value {
-        self.quoin(&[arguments, &["--output", "json"]].concat()).ok().json()
-    }
-
-    /// `quoin status`.
-    #[track_caller]
-    pub fn status(&self) -> Value {
-        self.json(&["status"])
-    }
-
     /// Runs `quoin dev start|stop|kill <process>`.
     #[track_caller]
     pub fn control(&self, action: &str, process: &str) -> Ran {
@@ -209,26 +189,11 @@ impl Dev {
         text.trim().parse().ok()
     }
 
-    /// Simulates a crash of a process: sends it SIGKILL without telling the supervisor.
-    #[track_caller]
-    pub fn kill(&self, process: &str) {
-        self.signal(process, Signal::KILL);
-    }
-
-    /// Kills a storage node and waits until the status shows its copies as missing. Only then does a later "in sync"
-    /// mean that the node has come back.
+    /// Kills a storage node, and waits [until it is missed](Cluster::until_missed).
     #[track_caller]
     pub fn kill_node(&self, n: u32) {
         self.kill(&format!("storage-node-{n}"));
-        until("the loss of a node to be noticed", PATIENCE, || {
-            let status = self.status();
-            let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
-            let node =
-                nodes.iter().find(|node| node["name"] == format!("node-{n}")).cloned().unwrap_or_default();
-            let healths = healths(&status);
-            let missing = |(_, id, health): &(String, u64, String)| node["id"] == *id && health == "missing";
-            if healths.iter().any(missing) { Ok(()) } else { Err(format!("{healths:?}")) }
-        });
+        self.until_missed(&format!("node-{n}"));
     }
 
     /// Ends a process with this signal, and waits until the supervisor has started another one.
@@ -267,13 +232,6 @@ impl Dev {
         });
     }
 
-    /// Sends a signal to a process of the cluster.
-    #[track_caller]
-    pub fn signal(&self, process: &str, signal: Signal) {
-        let pid = self.pid(process).unwrap_or_else(|| panic!("{process} does not run"));
-        processes::send(pid, signal);
-    }
-
     /// The admin address of the process `<role>-<n>`.
     #[track_caller]
     pub fn admin(&self, process: &str) -> SocketAddr {
@@ -291,24 +249,6 @@ impl Dev {
     /// The node does not answer, or has no such metric.
     pub fn node_metric(&self, n: u32, name: &str) -> Result<f64, String> {
         http::metric(self.admin(&format!("storage-node-{n}")), &format!("quoin_storage_node_{name}"))
-    }
-
-    /// Waits until `quoin status` reports no problems, and no copy is known to be out of sync.
-    #[track_caller]
-    pub fn until_healthy(&self, within: Duration) {
-        until("everything to be well", within, || {
-            // Managers that have just been started may not listen yet.
-            let ran = self.quoin(&["status", "--output", "json"]);
-            if ran.code == Some(UNAVAILABLE) {
-                return Err(ran.stderr);
-            }
-            let status = ran.ok().json();
-            let healths = healths(&status);
-            let well = healths.iter().all(|(_, _, health)| health == "in_sync" || health == "unknown");
-            let known = healths.iter().any(|(_, _, health)| health == "in_sync");
-            let ok = status["healthy"] == true && well && known;
-            if ok { Ok(()) } else { Err(format!("{} {healths:?}", status["problems"])) }
-        });
     }
 
     /// Kills all processes of the cluster at once with SIGKILL, beginning with the supervisor.
@@ -333,6 +273,37 @@ impl Dev {
         processes::send(supervisor.pid(), Signal::INT);
         supervisor.finish(PATIENCE)
     }
+}
+
+impl Cluster for Dev {
+    fn managers(&self) -> String {
+        let state = self.state();
+        let addresses = state["managers"].as_array().expect("managers");
+        addresses.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")
+    }
+
+    fn identity(&self) -> Option<PathBuf> {
+        Some(self.dir().join("config/ca.pem")).filter(|ca| ca.exists())
+    }
+
+    fn beside(&self, name: &str) -> PathBuf {
+        self.parent.path().join(name)
+    }
+
+    #[track_caller]
+    fn pid_of(&self, process: &str) -> u32 {
+        self.pid(process).unwrap_or_else(|| panic!("{process} does not run"))
+    }
+}
+
+/// What makes a cluster with these options no larger than it has to be.
+fn light(options: &[&str]) -> Vec<String> {
+    let managers = (!options.contains(&"--managers")).then(|| "--managers=1".to_owned());
+    LIGHT
+        .iter()
+        .map(|(role, setting, value)| format!("--set={role}.{setting}={value}"))
+        .chain(managers)
+        .collect()
 }
 
 /// The URI in a line of `quoin dev`, if that says that the cluster is ready. With `--output json` it is an event.

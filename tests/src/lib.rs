@@ -10,6 +10,7 @@
 pub mod browser;
 pub mod certificates;
 pub mod clock;
+mod cluster;
 pub mod command;
 pub mod console;
 pub mod csi;
@@ -36,6 +37,7 @@ pub mod sockets;
 
 pub use browser::Browser;
 pub use clock::until;
+pub use cluster::Cluster;
 pub use command::{Background, Ran, program, quoin, run, target};
 pub use dev::Dev;
 pub use guest::Guest;

@@ -5,7 +5,7 @@ use super::{Site, write};
 use crate::PATIENCE;
 use quoin_e2e::s3::{BUCKET, S3, SECRET};
 use quoin_e2e::s3_proxy::{Fate, S3Proxy};
-use quoin_e2e::{Background, Dev, files, http, quoin, run, until};
+use quoin_e2e::{Background, Cluster, Dev, files, http, quoin, run, until};
 use std::fs::{self, File};
 
 /// A repository that outlives clusters.
@@ -91,8 +91,7 @@ impl Rig {
     #[track_caller]
     fn until_create_warns(&mut self, words: &str) {
         let (dev, path) = (&self.dev, self.dev.beside("stderr"));
-        let mut command = quoin(&CREATE);
-        command.args(["--manager", &dev.managers()]);
+        let mut command = dev.command(&CREATE);
         let create = Background::start_with_stderr(&mut command, File::create(&path).unwrap());
         self.said += &until(words, PATIENCE, || match fs::read_to_string(&path).unwrap() {
             text if text.contains(words) => Ok(text),
@@ -113,7 +112,7 @@ impl Rig {
     /// Nothing was backed up or restored, and nothing shows the credentials or these keys.
     fn assert_no_traces(self, keys: &[&str]) {
         let Self { dev, bucket, mut said } = self;
-        let metrics = ["mover-1", "gateway-1", "cluster-manager-1", "cluster-manager-2", "cluster-manager-3"];
+        let metrics = ["mover-1", "gateway-1", "cluster-manager-1"];
         said.extend(metrics.map(|process| http::get(dev.admin(process), "/metrics").unwrap().1));
         bucket.proxy.set(|_| Fate::Pass);
         bucket.give_to(&dev);

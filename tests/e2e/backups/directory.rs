@@ -7,7 +7,7 @@ use quoin_api::v1::CreateVolumeRequest;
 use quoin_backup::{JobId, Order, Sample, check, edit};
 use quoin_backup_shell::random;
 use quoin_e2e::nbd::NbdError;
-use quoin_e2e::{Dev, Nbd, command, files, program, run, target, until};
+use quoin_e2e::{Cluster, Dev, Nbd, command, files, program, run, target, until};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -4,16 +4,16 @@ use super::mover::until_status_says;
 use super::policies::{leader_has, objects};
 use super::{EXTENT, write};
 use crate::PATIENCE;
-use quoin_e2e::guest::{Guest, HOST};
+use quoin_e2e::guest::{Guest, HOST, access};
 use quoin_e2e::manual::{example, shell};
 use quoin_e2e::processes::{self, Signal};
-use quoin_e2e::{Background, Dev, Ran, keys, quoin, run, until};
+use quoin_e2e::{Background, Cluster, Dev, Ran, keys, quoin, run, until};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
 
 fn command(dev: &Dev, arguments: &[&str]) -> Command {
-    let mut command = quoin(&["backup", "drill", "--output", "json", "--manager", &dev.managers()]);
+    let mut command = dev.command(&["backup", "drill", "--output", "json"]);
     command.args(["--gateway", &dev.nbd_address().to_string()]).args(arguments).current_dir(dev.beside(""));
     command
 }
@@ -130,10 +130,7 @@ fn a_drill_that_is_interrupted_or_killed_leaves_no_process_no_client_and_no_resu
     let left = &volumes["volumes"][0];
     assert!(left["source"].is_object() && left["fill"].is_null(), "{volumes}");
     // That is refused while it has clients.
-    until("the volume to have no client", PATIENCE, || {
-        let ran = dev.quoin(&["volume", "delete", left["name"].as_str().unwrap(), "--yes"]);
-        if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
-    });
+    dev.quoin(&["volume", "delete", left["name"].as_str().unwrap(), "--yes"]).ok();
     until_cleaned_up(&dev);
     assert!(!dev.json(&["events"]).to_string().contains("drill_"));
 }
@@ -163,10 +160,11 @@ fn the_manuals_check_passes_on_the_disk_of_a_mounted_filesystem_and_a_kill_detac
     dev.quoin(&["volume", "create", "db", "--size", "32MiB"]).ok();
     let status = dev.status();
     let (_, mover) = status["movers"][0]["address"].as_str().unwrap().rsplit_once(':').unwrap();
-    let (managers, gateway) = (dev.managers().replace("127.0.0.1", HOST), dev.nbd_address().port());
+    let access = access(&dev.managers(), &dev.identity().unwrap());
+    let gateway = dev.nbd_address().port();
     let script = WITH_DISK.replace("MANUAL", &example("docs/operations/backups.md", "e2fsck"));
     let mut guest = Guest::boot(&format!(
-        "export QUOIN_MANAGER={managers} QUOIN_GATEWAY={HOST}:{gateway} HOST={HOST} MOVER={mover}\n{script}"
+        "{access}export QUOIN_GATEWAY={HOST}:{gateway} HOST={HOST} MOVER={mover}\n{script}"
     ));
     guest.line("PASSED", 2 * PATIENCE);
     guest.line("DETACHED", PATIENCE);
@@ -175,7 +173,7 @@ fn the_manuals_check_passes_on_the_disk_of_a_mounted_filesystem_and_a_kill_detac
 
 #[test]
 fn the_tutorial_backs_up_drills_and_restores() {
-    let dev = Dev::start(&["--size", "1MiB"]);
+    let dev = Dev::start_open(&["--size", "1MiB"]);
     dev.quoin(&["volume", "create", "demo", "--size", "1GiB"]).ok();
     let mut content = vec![0; 1 << 20];
     write(&mut dev.try_nbd("demo").unwrap(), &mut content, 0..16, 1);

@@ -2,7 +2,7 @@
 
 use super::directory::{decode, in_directory};
 use super::{EXTENT, Site, write};
-use quoin_e2e::{Dev, Nbd, keys};
+use quoin_e2e::{Cluster, Dev, Nbd, keys};
 use std::fs;
 
 #[test]

@@ -9,7 +9,7 @@ use quoin_csi::ClaimRecord;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::*;
 use quoin_e2e::csi::{Controller, at_least, call, capability, content_source};
-use quoin_e2e::{Dev, Nbd, until};
+use quoin_e2e::{Cluster, Dev, Nbd, until};
 use serde_json::{Value, json};
 use std::fs;
 use tonic::{Code, Result};
@@ -17,7 +17,7 @@ use tonic::{Code, Result};
 const SIZE: i64 = 4 << 20;
 
 fn controller(dev: &Dev) -> Controller {
-    Controller::start(&dev.managers(), &dev.beside("csi.sock"), &[])
+    Controller::start(dev, &[])
 }
 
 fn claim_request(name: &str, claim: &str, parameters: &[(&str, &str)]) -> CreateVolumeRequest {
@@ -130,9 +130,7 @@ fn a_volume_snapshot_is_a_backup_of_one_instant_that_another_cluster_restores() 
     lose_cluster(&mut dev);
     let plugin = controller(&dev);
     let get = GetSnapshotRequest { snapshot_id: handle.clone() };
-    let found = until("the mover to report", PATIENCE, || {
-        call(plugin.client().get_snapshot(get.clone())).map_err(|status| status.to_string())
-    });
+    let found = call(plugin.client().get_snapshot(get)).unwrap();
     plugin.delete_snapshot(handle).unwrap();
     assert_eq!(
         [found.snapshot.into_iter().collect(), listed(&plugin, handle)],

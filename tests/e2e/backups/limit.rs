@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use quoin_e2e::clock::now;
 use quoin_e2e::roles::free_address;
 use quoin_e2e::s3::{BUCKET, S3, SECRET};
-use quoin_e2e::{Background, Dev, quoin, until};
+use quoin_e2e::{Background, Cluster, Dev, quoin, until};
 use quoin_types::random::Random;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -41,7 +41,7 @@ fn tap(server: SocketAddr, seen: Sender<(Instant, usize)>) -> SocketAddr {
 
 #[test]
 fn all_uploads_share_the_limit_and_a_pack_is_sent_evenly() {
-    let (dev, server, site) = (Dev::start(&["--managers", "1", "--size", "16MiB"]), S3::start(), Site::new());
+    let (dev, server, site) = (Dev::start(&["--size", "16MiB"]), S3::start(), Site::new());
     let mut random = Random::new(1);
     let content: Vec<u8> = (0..BYTES / 8).flat_map(|_| random.next().to_le_bytes()).collect();
     dev.nbd().write(0, &content).unwrap();
@@ -62,8 +62,8 @@ fn all_uploads_share_the_limit_and_a_pack_is_sent_evenly() {
     for name in ["main", "dir"] {
         site.backup(&["init", "--repository", name]).ok();
     }
-    let mut mover =
-        quoin(&["mover", "--name=limited", "--heartbeat-interval=500ms", "--managers", &dev.managers()]);
+    let mut mover = quoin(&["mover", "--name=limited", "--heartbeat-interval=500ms"]);
+    mover.args(dev.member_flags("mover", "limited"));
     mover.args([format!("--listen={}", free_address()), format!("--admin-listen={}", free_address())]);
     let _mover = Background::start(
         mover.arg(format!("--upload-rate={RATE}")).arg("--config").arg(site.path("mover.toml")),

@@ -5,7 +5,7 @@ use super::{EXTENT, Site, write};
 use crate::PATIENCE;
 use crate::rebuild::{NODES, inventory, lose_managers, rebuild, start_all, until_catalogued};
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Background, Dev, Nbd, Roles, http, program, quoin, run, until};
+use quoin_e2e::{Background, Cluster, Dev, Nbd, Roles, http, program, quoin, run, until};
 use std::fs;
 use std::net::SocketAddr;
 
@@ -20,9 +20,9 @@ fn with_directory() -> (Site, String) {
 }
 
 /// Also returns its admin address.
-fn start_mover(site: &Site, managers: &str, heartbeat: &str) -> (Background, SocketAddr) {
-    let mut mover =
-        quoin(&["mover", "--name=own", "--heartbeat-interval", heartbeat, "--managers", managers]);
+fn start_mover(site: &Site, cluster: &impl Cluster, heartbeat: &str) -> (Background, SocketAddr) {
+    let mut mover = quoin(&["mover", "--name=own", "--heartbeat-interval", heartbeat]);
+    mover.args(cluster.member_flags("mover", "own"));
     let admin = free_address();
     mover.args([format!("--listen={}", free_address()), format!("--admin-listen={admin}")]);
     (Background::start(mover.arg("--config").arg(site.path("mover.toml"))), admin)
@@ -30,7 +30,7 @@ fn start_mover(site: &Site, managers: &str, heartbeat: &str) -> (Background, Soc
 
 #[test]
 fn after_a_rebuild_of_the_managers_a_backup_still_uploads_only_what_has_changed() {
-    let (mut roles, (site, _)) = (Roles::start(), with_directory());
+    let (mut roles, (site, _)) = (Roles::setup().managers(3).start(), with_directory());
     let address = roles.start_gateway("gateway-1");
     roles.quoin(&["volume", "create", "db", "--size", "32MiB"]).ok();
     let mut content = vec![0; 32 << 20];
@@ -40,10 +40,10 @@ fn after_a_rebuild_of_the_managers_a_backup_still_uploads_only_what_has_changed(
             let ran = roles.quoin(&["backup", "list"]);
             if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
         });
-        let job = roles.quoin(&["backup", "create", "db", name, "--output", "json"]).ok().json();
+        let job = roles.json(&["backup", "create", "db", name]);
         (job["uploaded_bytes"].as_u64().unwrap(), content.clone())
     };
-    let mover = start_mover(&site, &roles.managers, "1s");
+    let mover = start_mover(&site, &roles, "1s");
     let (all, before) = back_up(&roles, "before", 0..400, 1);
     until_catalogued(&roles, &NODES);
     drop(mover);
@@ -54,7 +54,7 @@ fn after_a_rebuild_of_the_managers_a_backup_still_uploads_only_what_has_changed(
     start_all(&mut roles, &NODES);
 
     // The first one reads all data, and the second only what has changed.
-    let (_mover, admin) = start_mover(&site, &roles.managers, "1s");
+    let (_mover, admin) = start_mover(&site, &roles, "1s");
     for (name, extents, read) in [("after", 100..104, 400), ("later", 200..204, 404)] {
         let (uploaded, expected) = back_up(&roles, name, extents, 2);
         assert!(uploaded < all / 50, "changing 1 % has uploaded {uploaded} of {all} bytes");
@@ -66,7 +66,7 @@ fn after_a_rebuild_of_the_managers_a_backup_still_uploads_only_what_has_changed(
 
 #[test]
 fn a_mover_refuses_a_repository_beside_its_copy_and_keeps_the_key_of_one_that_it_cannot_use() {
-    let (dev, (site, url)) = (Dev::start(&["--managers", "1", "--size", "16MiB"]), with_directory());
+    let (dev, (site, url)) = (Dev::start(&["--size", "16MiB"]), with_directory());
     let [main, copy, away] = ["main", "copy", "away"].map(|name| site.path(name));
     run(program("cp", &["-r"]).arg(&main).arg(&copy), PATIENCE).ok();
     site.configure(&format!(
@@ -75,7 +75,7 @@ fn a_mover_refuses_a_repository_beside_its_copy_and_keeps_the_key_of_one_that_it
     ));
     // The one that opens first is not looked at again for a minute, so that has to be the copy.
     fs::rename(&main, &away).unwrap();
-    let _mover = start_mover(&site, &dev.managers(), "500ms");
+    let _mover = start_mover(&site, &dev, "500ms");
     until("the copy to open", PATIENCE, || {
         let ran = dev.quoin(&["backup", "list", "--repository", "copy"]);
         if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }

@@ -15,13 +15,14 @@ mod s3;
 mod standby;
 
 use crate::PATIENCE;
+use crate::identity::managers;
 use quoin_api::v1::LocateRequest;
 use quoin_backup::{
     Accepted, Backup, Description, JobId, Order, Outcome, Progress, Repository, Series, Tuning, Volume,
 };
 use quoin_backup_shell::{Job, Settings, random};
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Background, Dev, Nbd, Ran, pattern, quoin, run, until};
+use quoin_e2e::{Background, Cluster, Dev, Nbd, Ran, pattern, quoin, run, until};
 use quoin_reader_shell::Found;
 use quoin_rpc::Managers;
 use std::fs;
@@ -123,10 +124,6 @@ impl Site {
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
-}
-
-fn managers(dev: &Dev) -> Managers {
-    Managers::new(&dev.managers().split(',').map(str::to_owned).collect::<Vec<_>>()).unwrap()
 }
 
 /// Writes these extents to the volume, and to a copy of its content.

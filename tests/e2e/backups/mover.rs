@@ -3,7 +3,7 @@
 use super::{EXTENT, write};
 use crate::PATIENCE;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, http, keys, quoin, run, until};
+use quoin_e2e::{Cluster, Dev, http, keys, quoin, run, until};
 use serde_json::Value;
 use std::fs;
 

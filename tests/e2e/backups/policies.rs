@@ -3,7 +3,7 @@
 use super::mover::{export, until_status_says};
 use super::write;
 use crate::PATIENCE;
-use quoin_e2e::{Dev, http, until};
+use quoin_e2e::{Cluster, Dev, http, until};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};

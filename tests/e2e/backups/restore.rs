@@ -3,9 +3,8 @@
 use super::mover::{metric, until_status_says};
 use super::{EXTENT, MIB, write};
 use crate::PATIENCE;
-use crate::sources::until_unused;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, Nbd, keys, until};
+use quoin_e2e::{Cluster, Dev, Nbd, keys, until};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
@@ -20,16 +19,7 @@ pub(super) fn assert_has(nbd: &mut Nbd, content: &[u8]) {
 }
 
 pub(super) fn open(dev: &Dev, volume: &str) -> Nbd {
-    until("the volume to open", PATIENCE, || dev.try_nbd(volume).map_err(|error| format!("{error:?}")))
-}
-
-/// A gateway that has the volume attached may learn its new size only after `quoin volume resize` has ended.
-pub(super) fn open_grown(dev: &Dev, volume: &str, size_bytes: u64) -> Nbd {
-    until("the gateway to know the new size", PATIENCE, || {
-        let mut nbd = open(dev, volume);
-        nbd.read(size_bytes - 4096, 4096).map_err(|error| error.to_string())?;
-        Ok(nbd)
-    })
+    dev.try_nbd(volume).unwrap()
 }
 
 fn pins(dev: &Dev) -> Vec<Value> {
@@ -139,7 +129,7 @@ fn a_restore_in_place_downloads_only_differences_and_can_be_undone() {
 
     dev.quoin(&["volume", "resize", "vol1", "--size", "20MiB"]).ok();
     content.resize(20 << 20, 0);
-    let (mut nbd, mut later) = (open_grown(&dev, "vol1", 20 << 20), content.clone());
+    let (mut nbd, mut later) = (open(&dev, "vol1"), content.clone());
     for extents in [12..15, 220..222, 300..301] {
         write(&mut nbd, &mut later, extents, 3);
     }
@@ -149,7 +139,6 @@ fn a_restore_in_place_downloads_only_differences_and_can_be_undone() {
     assert!(dev.quoin(&restore).code(1).stderr.contains("disconnect its clients"));
     nbd.flush().unwrap();
     drop(nbd);
-    until_unused(&dev, "vol1");
     assert!(dev.quoin(&restore[..4]).code(1).stderr.contains("not confirmed"));
     // All that differs is in the second backup's own pack.
     let mut older = packs(&dev);
@@ -161,7 +150,6 @@ fn a_restore_in_place_downloads_only_differences_and_can_be_undone() {
     until_unpinned(&dev, 0);
 
     let mark = done["volumes"][0]["undo_snapshot"].as_str().unwrap();
-    until_unused(&dev, "vol1");
     dev.quoin(&["volume", "rollback", "vol1", mark, "--yes", "--wait"]).ok();
     assert_has(&mut dev.nbd(), &later);
 
@@ -211,7 +199,6 @@ fn an_encrypted_backup_is_restored_with_its_newest_key_or_to_another_one() {
     let in_place =
         |to| dev.quoin(&["backup", "restore", "db@monday", "--in-place", "--yes", "--wait", "--to", to]);
     assert!(in_place("other").code(1).stderr.contains("same data key"));
-    until_unused(&dev, "same");
     in_place("same").ok();
     assert_has(&mut open(&dev, "same"), &content);
 }

@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use quoin_backup::{Accepted, Collected, JobId, Order, Pin, collect, edit, pin};
 use quoin_backup_shell::random;
 use quoin_e2e::s3::{BUCKET, S3, SECRET};
-use quoin_e2e::{Dev, Turn, program, quoin, run};
+use quoin_e2e::{Cluster, Dev, Turn, program, quoin, run};
 use std::fs;
 
 pub(super) fn log_in(site: &Site, user: &str, secret: &str) {

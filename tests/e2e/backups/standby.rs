@@ -1,13 +1,12 @@
 //! Two clusters with one repository: standbys, planned moves, forced promotions and failback.
 
 use super::mover::{metric, until_status_says};
-use super::restore::{assert_has, open, open_grown, until_unpinned};
+use super::restore::{assert_has, open, until_unpinned};
 use super::{EXTENT, write};
 use crate::PATIENCE;
-use crate::sources::until_unused;
 use quoin_e2e::command::binary;
 use quoin_e2e::load::{Load, Plan};
-use quoin_e2e::{Dev, http, keys, until};
+use quoin_e2e::{Cluster, Dev, http, keys, until};
 use serde_json::Value;
 use std::fs;
 
@@ -15,7 +14,7 @@ const SIZE: usize = 16 << 20;
 
 /// The second site's mover uses the first one's repository.
 fn two_sites() -> (Dev, Dev) {
-    let options = ["--size", "1MiB", "--managers", "1"];
+    let options = ["--size", "1MiB"];
     let first = Dev::start(&options);
     let second = first.start_beside(binary(), &options);
     let file = |dev: &Dev| dev.dir().join("config/mover-1.toml");
@@ -29,10 +28,7 @@ fn two_sites() -> (Dev, Dev) {
 
 fn start_mover(dev: &Dev) {
     dev.control("start", "mover-1").ok();
-    until("the mover to open the repository", PATIENCE, || match dev.quoin(&["backup", "list"]).stderr {
-        error if error.is_empty() => Ok(()),
-        error => Err(error),
-    });
+    assert_eq!(dev.quoin(&["backup", "list"]).stderr, "");
 }
 
 /// Waits until the standby `db` has all of a backup, and its snapshot.
@@ -83,13 +79,11 @@ fn a_planned_move_loses_no_write() {
     load.until_more(200, PATIENCE);
     let work = load.stop();
     assert_eq!(work.errors, [""; 0]);
-    until_unused(&first, "db");
     first.quoin(&["volume", "demote", "db"]).ok();
     first.quoin(&["volume", "demote", "db", "--undo"]).ok();
     assert_refuses(&second, &["standby", "promote", "db"], "is not final");
     first.quoin(&["volume", "resize", "db", "--size", "20MiB"]).ok();
-    open_grown(&first, "db", 20 << 20).write(19 << 20, b"the last write").unwrap();
-    until_unused(&first, "db");
+    open(&first, "db").write(19 << 20, b"the last write").unwrap();
 
     first.quoin(&["volume", "demote", "db"]).ok();
     assert_eq!(second.json(&["standby", "promote", "db"])["volumes"][0]["final"], true);
@@ -132,7 +126,6 @@ fn a_forced_promotion_is_noticed_at_the_old_site_and_a_failback_downloads_only_d
     assert_eq!(manager_metric(&first, "volumes_promoted_elsewhere"), 1.0);
     write(&mut old, &mut stranded, 23..24, 5);
     drop(old);
-    until_unused(&first, "db");
 
     assert!(first.quoin(&["standby", "create", "db", "--in-place"]).code(3).stderr.contains("there first"));
     second.quoin(&["backup", "create", "db", "wednesday"]).ok();
@@ -146,7 +139,6 @@ fn a_forced_promotion_is_noticed_at_the_old_site_and_a_failback_downloads_only_d
 
     write(&mut new, &mut content, 30..32, 6);
     drop(new);
-    until_unused(&second, "db");
     second.quoin(&["volume", "demote", "db"]).ok();
     first.quoin(&["standby", "promote", "db"]).ok();
     first.quoin(&["volume", "flatten", "db", "--wait"]).ok();

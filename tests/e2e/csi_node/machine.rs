@@ -4,8 +4,8 @@ use crate::PATIENCE;
 use quoin_csi::v1::node_client::NodeClient;
 use quoin_csi::v1::*;
 use quoin_e2e::csi::{at_least, call, connect};
-use quoin_e2e::guest::{FORWARDED_PORT, Guest, HOST};
-use quoin_e2e::until;
+use quoin_e2e::guest::{FORWARDED_PORT, Guest, HOST, access};
+use quoin_e2e::{Cluster, Roles, until};
 use std::net::SocketAddr;
 use tonic::Result;
 use tonic::transport::Channel;
@@ -66,11 +66,11 @@ pub(super) struct Machine {
 
 impl Machine {
     /// Starts the plugin, but neither the kernel's module nor the daemon.
-    pub(super) fn boot(kernel: (u32, u32), managers: &str, gateway: SocketAddr) -> Self {
-        let (managers, port) = (managers.replace("127.0.0.1", HOST), gateway.port());
-        let names = format!(
-            "export QUOIN_NAME={NODE} QUOIN_MANAGERS={managers} GATEWAY={HOST}:{port} PORT={FORWARDED_PORT}"
-        );
+    pub(super) fn boot(kernel: (u32, u32), roles: &Roles, gateway: SocketAddr) -> Self {
+        // As in the chart, the plugin has the identity of its gateway.
+        let access = access(&roles.managers, &roles.beside(&format!("data/{NODE}/identity.pem")));
+        let port = gateway.port();
+        let names = format!("{access}export QUOIN_NAME={NODE} GATEWAY={HOST}:{port} PORT={FORWARDED_PORT}");
         let mut guest = Guest::boot_shell(kernel, &format!("{names}{SETUP}"));
         Self { plugin: Plugin::reach(&mut guest), guest }
     }

@@ -12,7 +12,7 @@ use quoin_csi::v1::{ControllerPublishVolumeRequest, NodeGetInfoRequest};
 use quoin_csi::{TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_e2e::csi::{Controller, call, capability};
 use quoin_e2e::guest::RECENT;
-use quoin_e2e::{Roles, clock};
+use quoin_e2e::{Cluster, Roles, clock};
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::thread;
@@ -36,13 +36,13 @@ struct World {
 fn volumes_follow_a_csi_client_through_the_life_of_a_node() {
     let mut roles = Roles::start();
     let gateway = roles.start_gateway(NODE);
-    let controller = Controller::start(&roles.managers, &roles.beside("csi.sock"), &[]);
+    let controller = Controller::start(&roles, &[]);
     let [ext4, xfs, block] = [(Some("ext4"), 32), (Some("xfs"), 320), (None, 16)].map(|(filesystem, mib)| {
         let (name, capability) = (filesystem.unwrap_or("block"), capability(filesystem, SHARED));
         let id = controller.create(name, mib * MIB, &capability).unwrap();
         Claim { id, staging: format!("/link/staged {name}/"), capability }
     });
-    let node = Machine::boot(RECENT, &roles.managers, gateway);
+    let node = Machine::boot(RECENT, &roles, gateway);
     let mut world = World { node, controller, roles, gateway, ext4, xfs, block };
     let steps = [
         an_unfit_node_says_why,
@@ -187,12 +187,11 @@ fn filesystems_are_published(World { node, ext4, xfs, .. }: &mut World) {
 
 /// The operator grows claims by them.
 fn measurements_reach_the_managers(World { node, roles, ext4, .. }: &mut World) {
-    let addresses: Vec<_> = roles.managers.split(',').map(str::to_owned).collect();
     let request = GetFilesystemsRequest { volumes: vec![VolumeHandle::parse(&ext4.id).unwrap().into()] };
     quoin_e2e::until("the managers to know how full the filesystem is", crate::PATIENCE, || {
         let used = node.plugin.usage(ext4, "ext4").unwrap()[0].used.cast_unsigned();
         let known = call(async {
-            let managers = quoin_rpc::Managers::new(&addresses).unwrap();
+            let managers = crate::identity::managers(roles);
             managers.cluster(async |mut to| to.get_filesystems(request.clone()).await).await
         });
         match known.unwrap().filesystems.pop().and_then(|filesystem| filesystem.usage) {
@@ -351,7 +350,7 @@ fn data_survives_a_reboot(World { node, controller, roles, gateway, ext4, xfs, b
     node.guest.say("poweroff -fn");
     controller.expand(&ext4.id, 128 * MIB).unwrap();
     controller.publish(&ext4.id, NODE, &ext4.capability).unwrap();
-    *node = Machine::boot((0, 0), &roles.managers, *gateway);
+    *node = Machine::boot((0, 0), roles, *gateway);
     node.sh("insmod /modules/nbd.ko; daemon; mkdir '/mnt/staged xfs' /mnt/pods/xfs; touch /mnt/pods/block");
     controller.unpublish(&block.id, NODE).unwrap();
     let read_only = ControllerPublishVolumeRequest {
@@ -383,7 +382,7 @@ fn a_deleted_volume_does_not_hold_up_a_new_daemon(World { node, roles, block, ..
 }
 
 fn volumes_are_removed_without_the_managers(World { node, roles, ext4, xfs, block, .. }: &mut World) {
-    (1..=3).for_each(|number| roles.kill(&format!("manager-{number}")));
+    roles.kill("manager-1");
     node.plugin.until_storage_health(&["ManagersUnreachable"]);
     node.plugin.publish(ext4, "ext4", false).unwrap();
     for (claim, pod) in [(ext4, "ext4"), (xfs, "xfs"), (block, "block")] {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 /// A cluster with data, and with a person who is revoked.
 fn in_use() -> (Roles, SocketAddr) {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::setup().managers(3).start();
     let gateway = roles.start_gateway("gateway-1");
     command(&roles, "volume create db --size 16MiB").ok();
     Nbd::open(gateway, "db").unwrap().write_fua(0, &[7; 4096]).unwrap();

@@ -159,7 +159,7 @@ fn refusals(roles: &Roles, reason: &str) -> f64 {
 }
 
 fn start() -> (Roles, Nbd, Target) {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::start();
     let gateway = roles.start_gateway("gateway-1");
     command(&roles, "volume create db --size 16MiB").ok();
     let mut nbd = Nbd::open(gateway, "db").unwrap();

@@ -14,7 +14,7 @@ fn log_in(roles: &Roles, token: &Path, file: &str) -> Ran {
 
 #[test]
 fn a_person_logs_in_once_and_may_do_what_the_role_allows() {
-    let roles = Roles::start_secure();
+    let roles = Roles::start();
     let (token, bob) = (roles.token("read-only", "bob"), roles.beside("home/quoin/identity.pem"));
     assert!(command(&roles, "token list").ok().stdout.contains("bob"));
     // Neither the managers nor the file have to be named.
@@ -50,7 +50,7 @@ fn a_person_logs_in_once_and_may_do_what_the_role_allows() {
 
 #[test]
 fn a_token_that_does_not_work_says_why() {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::start();
     let (good, bad) = (roles.token("admin", "alice"), roles.beside("bad.token"));
     let text = fs::read_to_string(&good).unwrap();
     fs::write(&bad, &text[..text.len() - 9]).unwrap();
@@ -90,7 +90,7 @@ fn a_token_that_does_not_work_says_why() {
 
 #[test]
 fn one_token_admits_all_roles_of_a_machine() {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::start();
     let (token, create) = (roles.beside("join.token"), "token create --role storage-node,gateway --uses 2");
     fs::write(&token, command(&roles, create).ok().stdout).unwrap();
     assert_refused(log_in(&roles, &token, "a.pem"), "for the role storage-node or gateway");
@@ -109,7 +109,7 @@ fn one_token_admits_all_roles_of_a_machine() {
 
 #[test]
 fn no_secret_is_in_a_log_or_a_metric_or_the_managers_state() {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::setup().managers(3).start();
     roles.start_gateway("gateway-1");
     let text = fs::read_to_string(roles.token("admin", "alice")).unwrap();
     command(&roles, &format!("token delete {}", text.trim())).code(3);
@@ -144,7 +144,7 @@ fn no_secret_is_in_a_log_or_a_metric_or_the_managers_state() {
 
 #[test]
 fn a_dev_cluster_can_be_secure_and_stays_so() {
-    let mut dev = Dev::start(&["--secure", "--size", "16MiB", "--managers", "1"]);
+    let mut dev = Dev::start_with_defaults(&["--secure", "--managers", "1", "--size", "16MiB"]);
     dev.nbd().write_fua(0, &[7; 4096]).unwrap();
     dev.interrupt().ok();
     dev.start_again(&[]);

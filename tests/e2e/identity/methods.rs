@@ -98,7 +98,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 
 #[test]
 fn every_visitor_may_call_only_the_methods_of_its_role() {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::start();
     let (mover, repository, key) = (free_address().to_string(), roles.beside("backups"), roles.beside("key"));
     let visitors = visitors::all(&roles);
     command(&roles, &format!("key generate --to {}", key.display())).ok();
@@ -134,7 +134,7 @@ fn every_visitor_may_call_only_the_methods_of_its_role() {
 
 #[test]
 fn members_speak_only_for_themselves() {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::setup().managers(3).start();
     let gateway = roles.start_gateway("gateway-1");
     command(&roles, "volume create db --size 16MiB").ok();
     let _client = Nbd::open(gateway, "db").unwrap();

@@ -9,11 +9,26 @@ mod work;
 
 use crate::PATIENCE;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Ran, Roles, until};
+use quoin_e2e::{Cluster, Ran, Roles, until};
+use quoin_identity::{Authority, Credentials, Key, Trust};
+use quoin_rpc::Managers;
+use quoin_types::identity::Principal;
 use std::path::Path;
 
 pub(crate) const MANAGERS: [&str; 3] = ["manager-1", "manager-2", "manager-3"];
 pub(crate) const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
+
+/// An admin's client for the managers of a secure cluster. It needs a runtime.
+pub(crate) fn managers(cluster: &impl Cluster) -> Managers {
+    let managers =
+        Managers::new(&cluster.managers().split(',').map(str::to_owned).collect::<Vec<_>>()).unwrap();
+    let authority = Authority::load(&cluster.identity().unwrap()).unwrap();
+    let trust = Trust::of([authority.to_message().certificate]).unwrap();
+    let credentials =
+        Credentials::self_signed(Key::generate().unwrap(), Principal::owner_of_ca(), &[authority]);
+    managers.security().set((Some(credentials.unwrap()), trust));
+    managers
+}
 
 pub(crate) fn quoted(path: &Path) -> String {
     format!("\"{}\"", path.display())

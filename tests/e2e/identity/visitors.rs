@@ -1,7 +1,7 @@
 //! Everybody who may knock at a secure cluster's ports.
 
 use super::command;
-use quoin_e2e::Roles;
+use quoin_e2e::{Cluster, Roles};
 use quoin_identity::{Authority, Credentials, Key, Security, Trust};
 use quoin_types::identity::{Certified, Principal, Role};
 

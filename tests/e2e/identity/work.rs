@@ -11,7 +11,7 @@ fn assert_holds(gateway: std::net::SocketAddr, export: &str, byte: u8) {
 
 #[test]
 fn snapshots_clones_moves_backups_and_restores_need_nothing_that_is_refused() {
-    let mut roles = Roles::start_secure();
+    let mut roles = Roles::start();
     let gateway = roles.start_gateway("gateway-1");
     let (repository, key) = (roles.beside("backups"), roles.beside("backups.key"));
     fs::create_dir(&repository).unwrap();
@@ -46,11 +46,11 @@ fn snapshots_clones_moves_backups_and_restores_need_nothing_that_is_refused() {
     command(&roles, "volume set-replicas clone 4").ok();
     assert_holds(gateway, "clone", 1);
 
-    until_it_succeeds(&roles, "backup create db@monday");
+    command(&roles, "backup create db@monday").ok();
     assert!(command(&roles, "backup list db").ok().stdout.contains("monday"));
     command(&roles, "backup restore db@monday --to restored").ok();
     assert_holds(gateway, "restored", 1);
-    until_it_succeeds(&roles, "volume rollback db monday --yes");
+    command(&roles, "volume rollback db monday --yes").ok();
     assert_holds(gateway, "db", 1);
     roles.until_healthy();
     for (name, admin) in roles.admins() {

@@ -115,7 +115,7 @@ fn a_session_learns_that_the_disk_has_grown(dev: &Dev, disk: &Disk) {
     let mut session = Connection::session(disk, INITIATOR);
     assert_eq!(write_at_100_mib(&mut session), Some(OUT_OF_RANGE));
     dev.quoin(&["volume", "resize", "vol1", "--size", "128MiB"]).ok();
-    let attention = until("a unit attention", PATIENCE, || session.test_unit_ready().ok_or_else(String::new));
+    let attention = session.test_unit_ready().expect("a unit attention");
     assert_eq!(attention, CAPACITY_CHANGED);
     assert_eq!(write_at_100_mib(&mut session), None);
     qemu_io(&disk.options(INITIATOR), &["read -P 5 100M 512", "read -P 0 127M 1M"]).ok();
@@ -150,8 +150,6 @@ fn identifiers_never_change_and_are_not_reused() {
     let new = create(&roles, disk.portal, "My_Disk", "64MiB");
     assert!(identifiers(&roles).iter().zip(&shown).all(|(new, old)| new != old), "{shown:?}");
     assert!(pages(&new).iter().zip(&seen).all(|(new, old)| new != old));
-    until("the old target to be gone", PATIENCE, || {
-        let ran = run_tool("iscsi-inq", &["-i", INITIATOR, &disk.uri()]);
-        if ran.stderr.contains("Target not found") { Ok(()) } else { Err(format!("{ran:?}")) }
-    });
+    let ran = run_tool("iscsi-inq", &["-i", INITIATOR, &disk.uri()]);
+    assert!(ran.stderr.contains("Target not found"), "{ran:?}");
 }

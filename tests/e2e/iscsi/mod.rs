@@ -10,7 +10,7 @@ mod strangers;
 use crate::PATIENCE;
 use quoin_e2e::iscsi::{Disk, run_tool, unpacked};
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Ran, Roles, program, run};
+use quoin_e2e::{Cluster, Ran, Roles, program, run};
 use serde_json::Value;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -44,7 +44,7 @@ fn gateway(roles: &mut Roles, name: &str, more: &str) -> SocketAddr {
 }
 
 fn show(roles: &Roles, volume: &str) -> Value {
-    roles.quoin(&["volume", "show", volume, "--output", "json"]).ok().json()
+    roles.json(&["volume", "show", volume])
 }
 
 /// The volume's `target_name`, `serial` or `naa`.

@@ -1,6 +1,7 @@
 //! What an operator sees of persistent reservations, and can do about them.
 
 use super::{ALLOW_ALL, INITIATOR, assert_has, cluster, create, gateway, show};
+use quoin_e2e::Cluster;
 use quoin_e2e::iscsi::raw::{Connection, flag};
 use serde_json::json;
 

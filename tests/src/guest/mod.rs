@@ -41,6 +41,16 @@ const BOOT: Duration = Duration::from_secs(60);
 /// How many boots may fail in a row before the test does.
 const BOOTS_MAX: u32 = 6;
 
+/// The lines of a script with which `quoin` in the guest reaches these managers, with a copy of this identity.
+pub fn access(managers: &str, identity: &Path) -> String {
+    let managers = managers.replace("127.0.0.1", HOST);
+    let identity = fs::read_to_string(identity).expect("an identity");
+    format!(
+        "export QUOIN_MANAGER={managers} QUOIN_MANAGERS={managers} QUOIN_IDENTITY=/identity.pem\n\
+         (umask 077; cat >$QUOIN_IDENTITY) <<'END'\n{identity}\nEND\n"
+    )
+}
+
 /// The programs with which a guest uses volumes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Client {

@@ -1,21 +1,24 @@
 //! Runs the roles as on separate machines, each with its own configuration file, and without `quoin dev`.
 
-use crate::clock::{now, pause};
-use crate::command::{Background, Ran, activated_quoin, binary, program, quoin, released_quoin, run};
-use crate::dev::{PATIENCE, healths, show_logs};
+mod setup;
+mod slow_disk;
+
+pub use setup::{Setup, Version};
+pub use slow_disk::SlowDisk;
+
+use crate::cluster::{Cluster, LIGHT};
+use crate::command::{Background, Ran, activated_quoin, binary, program, quoin, run};
+use crate::dev::{PATIENCE, show_logs};
 use crate::network::Network;
 use crate::processes::{self, Signal};
 use crate::{Turn, http, until};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -30,15 +33,6 @@ pub fn free_address() -> SocketAddr {
             return address;
         }
     }
-}
-
-/// A version of the program.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Version {
-    /// The last release.
-    Released,
-    /// The one under test.
-    Current,
 }
 
 /// A process of one role.
@@ -59,8 +53,7 @@ pub struct Roles {
     network: Option<Network>,
     /// The addresses at which gateways and storage nodes reach the managers.
     manager_proxies: String,
-    /// The storage node whose disk can be made slow.
-    traced: Option<&'static str>,
+    setup: Setup,
     /// The version of processes that are started from now on.
     pub version: Version,
     /// The identity of commands. While there is one, each new member gets a token.
@@ -69,75 +62,23 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Starts three cluster managers and three storage nodes.
+    /// Starts a secure cluster of one manager and three storage nodes. The CA is `ca.pem` [beside](Cluster::beside) them.
     #[track_caller]
     pub fn start() -> Self {
-        Self::start_with(None, None, Version::Current)
+        Self::setup().start()
     }
 
-    /// The same as [`Roles::start`], with the last release.
-    #[track_caller]
-    pub fn start_released() -> Self {
-        Self::start_with(None, None, Version::Released)
-    }
-
-    /// The same as [`Roles::start`], but with a network whose links can fail: those from gateways and storage nodes to
-    /// managers and storage nodes. Links are named by their processes.
-    #[track_caller]
-    pub fn start_on_network() -> Self {
-        Self::start_with(Some(Network::start()), None, Version::Current)
-    }
-
-    /// The same as [`Roles::start_on_network`], with the last release.
-    #[track_caller]
-    pub fn start_released_on_network() -> Self {
-        Self::start_with(Some(Network::start()), None, Version::Released)
-    }
-
-    /// The same as [`Roles::start`], but everybody needs a certificate. The CA is `ca.pem` [beside](Roles::beside) them.
-    #[track_caller]
-    pub fn start_secure() -> Self {
-        let mut roles = Self::prepare(None, None, Version::Current);
-        let ca = roles.new_ca("ca.pem");
-        roles.spawn_managers(&format!("ca = [\"{}\"]\n", ca.display()));
-        roles.identity = Some(ca);
-        (1..=3).for_each(|n| roles.start_node(n));
-        roles.until_ready();
-        roles
-    }
-
-    /// The same as [`Roles::start`], but [`Roles::slow_disk`] can make this storage node's disk slow.
-    #[track_caller]
-    pub fn start_with_disk(node: &'static str) -> Self {
-        Self::start_with(None, Some(node), Version::Current)
-    }
-
-    /// Starts only the cluster managers. Does not wait until they are ready.
-    #[track_caller]
-    pub fn start_managers() -> Self {
-        Self::managers_with(None, None, Version::Current)
+    /// For a cluster of another shape.
+    pub const fn setup() -> Setup {
+        Setup::USUAL
     }
 
     #[track_caller]
-    fn start_with(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
-        let mut roles = Self::managers_with(network, traced, version);
-        (1..=3).for_each(|n| roles.start_node(n));
-        roles.until_ready();
-        roles
-    }
-
-    #[track_caller]
-    fn managers_with(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
-        let mut roles = Self::prepare(network, traced, version);
-        roles.spawn_managers("");
-        roles
-    }
-
-    #[track_caller]
-    fn prepare(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
+    fn prepare(setup: Setup) -> Self {
+        let network = setup.has_network.then(Network::start);
         let turn = Turn::take();
         let dir = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
-        let listen: Vec<SocketAddr> = (0..3).map(|_| free_address()).collect();
+        let listen: Vec<SocketAddr> = (0..setup.managers).map(|_| free_address()).collect();
         let managers = listen.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
         let manager_proxies = match &network {
             Some(network) => {
@@ -155,14 +96,16 @@ impl Roles {
             sockets,
             network,
             manager_proxies,
-            traced,
-            version,
+            setup,
+            version: setup.version,
             identity: None,
             _turn: turn,
         }
     }
 
-    fn spawn_managers(&mut self, more: &str) {
+    fn spawn_managers(&mut self) {
+        let more =
+            self.identity.as_ref().map(|ca| format!("ca = [\"{}\"]\n", ca.display())).unwrap_or_default();
         // Nodes and gateways learn these addresses, so they must not lead past the proxies.
         let peers: Vec<String> = (1..)
             .zip(self.manager_proxies.split(','))
@@ -180,18 +123,6 @@ impl Roles {
     pub fn new_ca(&self, name: &str) -> PathBuf {
         run(quoin(&["identity", "init", "--to"]).arg(self.beside(name)), PATIENCE).ok();
         self.beside(name)
-    }
-
-    /// Saves a token for this role and name as `NAME.token`, as soon as the managers can make one.
-    #[track_caller]
-    pub fn token(&self, role: &str, name: &str) -> PathBuf {
-        let token = until("a token", PATIENCE, || {
-            let ran = self.quoin(&["token", "create", "--role", role, "--name", name]);
-            if ran.code == Some(0) { Ok(ran.stdout) } else { Err(ran.stderr) }
-        });
-        let path = self.beside(&format!("{name}.token"));
-        fs::write(&path, token).expect("a file");
-        path
     }
 
     /// Changes a setting of a process, in TOML, for its next start.
@@ -212,29 +143,12 @@ impl Roles {
     /// The same, with more lines in its configuration.
     pub fn start_node_with(&mut self, n: u32, more: &str) {
         let (name, listen, managers) = (format!("node-{n}"), free_address(), &self.manager_proxies);
-        let journal = "journal_file_size = \"16MiB\"\njournal_files = 4\n";
+        let journal = if self.setup.is_light { "" } else { "journal_file_size = \"16MiB\"\n" };
         let advertise = self.network.as_ref().map_or(listen, |network| network.proxy(&name, listen));
         let config = format!(
-            "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}{more}\n"
+            "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\njournal_files = 4\n{journal}{more}\n"
         );
         self.spawn("storage-node", &name, &config);
-    }
-
-    /// Kills a process with SIGKILL. [`Roles::start_again`] restarts it.
-    #[track_caller]
-    pub fn kill(&mut self, name: &str) {
-        self.end(name, Signal::KILL);
-    }
-
-    /// Ends a process with this signal, and waits until it is gone. [`Roles::start_again`] restarts it.
-    #[track_caller]
-    pub fn end(&mut self, name: &str, signal: Signal) {
-        let process = self.processes.get_mut(name).unwrap_or_else(|| panic!("no process {name}"));
-        let pid = process.background.pid();
-        processes::send(pid, signal);
-        until(&format!("{name} to end"), PATIENCE, || {
-            if process.background.is_running() { Err(format!("{pid} runs")) } else { Ok(()) }
-        });
     }
 
     /// Restarts a process that was ended, with the same configuration.
@@ -305,7 +219,7 @@ impl Roles {
     /// The network between the processes.
     ///
     /// # Panics
-    /// If they were not started with [`Roles::start_on_network`].
+    /// If they were not started with [`Setup::on_network`].
     #[track_caller]
     pub fn network(&self) -> &Network {
         self.network.as_ref().expect("started on a network")
@@ -320,6 +234,10 @@ impl Roles {
             "mover" => format!("identity = \"{}/identity.pem\"\n", data.display()),
             _ => format!("data_dir = \"{}\"\n", data.display()),
         });
+        let light = LIGHT
+            .iter()
+            .filter(|(of, setting, _)| self.setup.is_light && *of == role && !config.contains(setting));
+        common.extend(light.map(|(_, setting, value)| format!("{setting} = \"{value}\"\n")));
         if self.identity.is_some() && role != "cluster-manager" && !config.contains("join =") {
             common.push_str(&format!("join = \"{}\"\n", self.token(role, name).display()));
         }
@@ -333,7 +251,7 @@ impl Roles {
     fn launch(&mut self, role: &str, name: &str, admin: SocketAddr) {
         let log = self.log_dir().join(format!("{name}.log"));
         let log = fs::File::options().create(true).append(true).open(log).expect("a log");
-        let mut command = self.command(role, name);
+        let mut command = self.role_command(role, name);
         command.arg("--config").arg(self.dir.path().join(format!("{name}.toml")));
         if role == "storage-node" && name.starts_with("node-") {
             command.env("QUOIN_MACHINE", name);
@@ -349,14 +267,14 @@ impl Roles {
     /// The command that starts a role. If the node's disk can be made slow, strace traces its syncs and its direct
     /// writes, which may include one.
     /// With `-D`, strace is not the node's parent, so the pid and signals are the node's own.
-    fn command(&self, role: &str, name: &str) -> Command {
-        if self.version == Version::Released {
-            return released_quoin(&[role]);
+    fn role_command(&self, role: &str, name: &str) -> Command {
+        if self.version != Version::Current {
+            return self.version.quoin(&[role]);
         }
         if self.sockets.contains_key(name) {
             return activated_quoin(&[role]);
         }
-        if self.traced != Some(name) {
+        if self.setup.traced != Some(name) {
             return quoin(&[role]);
         }
         let output = self.log_dir().join(format!("{name}.strace")).display().to_string();
@@ -366,18 +284,21 @@ impl Roles {
         command
     }
 
-    /// How many syncs strace has seen of the node given to [`Roles::start_with_disk`].
+    /// How many syncs strace has seen of the node given to [`Setup::slow_disk`].
     pub fn syncs(&self) -> usize {
-        let seen =
-            self.traced.map(|node| self.log_dir().join(format!("{node}.strace"))).map(fs::read_to_string);
+        let seen = self
+            .setup
+            .traced
+            .map(|node| self.log_dir().join(format!("{node}.strace")))
+            .map(fs::read_to_string);
         seen.and_then(Result::ok).map_or(0, |text| text.lines().count())
     }
 
-    /// Makes the disk of the node given to [`Roles::start_with_disk`] slow until the result is dropped: a sync takes
+    /// Makes the disk of the node given to [`Setup::slow_disk`] slow until the result is dropped: a sync takes
     /// about this long.
     #[track_caller]
     pub fn slow_disk(&self, turn: Duration) -> SlowDisk {
-        let node = self.traced.expect("started with start_with_disk");
+        let node = self.setup.traced.expect("started with a slow disk");
         let pid = self.processes[node].background.pid();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a process");
         let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:")?.trim().parse().ok());
@@ -385,11 +306,6 @@ impl Roles {
             tracer.filter(|pid| *pid != 0).expect("strace traces it, if ptrace is allowed here"),
             turn,
         )
-    }
-
-    /// A path beside the processes' files, removed with them.
-    pub fn beside(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
     }
 
     /// The pid of a process.
@@ -421,12 +337,6 @@ impl Roles {
         self.processes.iter().map(|(name, process)| (name.clone(), process.admin)).collect()
     }
 
-    /// Sends a signal to a process.
-    #[track_caller]
-    pub fn signal(&self, name: &str, signal: Signal) {
-        processes::send(self.processes[name].background.pid(), signal);
-    }
-
     /// Sends a process SIGTERM and waits until it has ended, for at most this time.
     #[track_caller]
     pub fn terminate(&mut self, name: &str, within: Duration) -> Ran {
@@ -435,54 +345,11 @@ impl Roles {
         process.background.finish(within)
     }
 
-    /// Runs `quoin …` against these managers.
-    #[track_caller]
-    pub fn quoin(&self, arguments: &[&str]) -> Ran {
-        let identity = self.identity.iter().map(|file| ("QUOIN_IDENTITY", file));
-        run(quoin(arguments).args(["--manager", &self.managers]).envs(identity), PATIENCE)
-    }
-
-    /// `quoin status`.
-    #[track_caller]
-    pub fn status(&self) -> Value {
-        self.quoin(&["status", "--output", "json"]).ok().json()
-    }
-
-    /// Waits until `quoin status` reports no problems and every copy of every volume is in sync.
-    #[track_caller]
-    pub fn until_healthy(&self) {
-        until("everything to be well", PATIENCE, || {
-            let status = self.status();
-            let healths = healths(&status);
-            let well = !healths.is_empty() && healths.iter().all(|(_, _, health)| health == "in_sync");
-            if status["healthy"] == true && well {
-                Ok(())
-            } else {
-                Err(format!("{} {healths:?}", status["problems"]))
-            }
-        });
-    }
-
     /// The address at which gateways reach a storage node.
     #[track_caller]
     pub fn data_address(&self, node: &str) -> SocketAddr {
-        let shown = self.quoin(&["node", "show", node, "--output", "json"]).ok().json();
+        let shown = self.json(&["node", "show", node]);
         shown["data_address"].as_str().and_then(|address| address.parse().ok()).expect("an address")
-    }
-
-    /// Waits until the status shows a storage node's copies as missing. Only then does a later "in sync" mean that the
-    /// node has come back.
-    #[track_caller]
-    pub fn until_missed(&self, node: &str) {
-        until(&format!("{node} to be missed"), PATIENCE, || {
-            let status = self.status();
-            let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
-            let id = nodes.iter().find(|other| other["name"] == node).map(|node| node["id"].clone());
-            let healths = healths(&status);
-            let missed =
-                |(_, on, health): &(String, u64, String)| id == Some((*on).into()) && health == "missing";
-            if healths.iter().any(missed) { Ok(()) } else { Err(format!("{healths:?}")) }
-        });
     }
 
     /// A metric of a process, by its full name.
@@ -494,39 +361,21 @@ impl Roles {
     }
 }
 
-/// A slow disk. A thread whose sync is traced waits for strace, which is stopped most of the time.
-pub struct SlowDisk {
-    over: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl SlowDisk {
-    fn start(tracer: u32, turn: Duration) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
-        let is_over = over.clone();
-        let thread = std::thread::spawn(move || {
-            while !is_over.load(Ordering::Relaxed) {
-                processes::send(tracer, Signal::STOP);
-                let begun = now();
-                while begun.elapsed() < turn && !is_over.load(Ordering::Relaxed) {
-                    pause();
-                }
-                // Releases the waiting syncs, but not the next ones.
-                processes::send(tracer, Signal::CONT);
-                pause();
-            }
-        });
-        Self { over, thread: Some(thread) }
+impl Cluster for Roles {
+    fn managers(&self) -> String {
+        self.managers.clone()
     }
-}
 
-impl Drop for SlowDisk {
-    fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            // The thread only sends signals, so it cannot fail.
-            let _ = thread.join();
-        }
+    fn identity(&self) -> Option<PathBuf> {
+        self.identity.clone()
+    }
+
+    fn beside(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn pid_of(&self, process: &str) -> u32 {
+        self.pid(process)
     }
 }
 

@@ -1,0 +1,100 @@
+//! Chooses the shape of a cluster whose roles a test runs by itself.
+
+use super::Roles;
+use crate::command::{quoin, released_quoin};
+use std::process::Command;
+
+/// A version of the program.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Version {
+    /// The last release without clones, encryption and identities.
+    V0_2,
+    /// The last release.
+    Released,
+    /// The one under test.
+    Current,
+}
+
+impl Version {
+    /// A command for this version's `quoin`.
+    pub fn quoin(self, arguments: &[&str]) -> Command {
+        match self {
+            Self::V0_2 => released_quoin("b35ac35", arguments),
+            Self::Released => released_quoin("4ea71646", arguments),
+            Self::Current => quoin(arguments),
+        }
+    }
+}
+
+/// How a cluster differs from that of [`Roles::start`].
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct Setup {
+    pub(super) managers: usize,
+    pub(super) is_secure: bool,
+    pub(super) is_light: bool,
+    pub(super) has_network: bool,
+    /// The storage node whose disk can be made slow.
+    pub(super) traced: Option<&'static str>,
+    pub(super) version: Version,
+}
+
+impl Setup {
+    pub(super) const USUAL: Self = Self {
+        managers: 1,
+        is_secure: true,
+        is_light: true,
+        has_network: false,
+        traced: None,
+        version: Version::Current,
+    };
+
+    /// With this many cluster managers.
+    pub const fn managers(self, managers: usize) -> Self {
+        Self { managers, ..self }
+    }
+
+    /// Nobody needs a certificate.
+    pub const fn open(self) -> Self {
+        Self { is_secure: false, ..self }
+    }
+
+    /// Like the cluster of `quoin dev`: open, with three managers, polling, and its journals.
+    pub const fn for_benchmarks(self) -> Self {
+        Self { is_light: false, ..self.open().managers(3) }
+    }
+
+    /// With a network whose links can fail: those from gateways and storage nodes to managers and storage nodes. Links
+    /// are named by their processes.
+    pub const fn on_network(self) -> Self {
+        Self { has_network: true, ..self }
+    }
+
+    /// [`Roles::slow_disk`] can make this storage node's disk slow.
+    pub const fn slow_disk(self, node: &'static str) -> Self {
+        Self { traced: Some(node), ..self }
+    }
+
+    /// With this version of the program.
+    pub const fn version(self, version: Version) -> Self {
+        Self { version, ..self }
+    }
+
+    /// Starts the managers and three storage nodes, and waits until they are ready.
+    #[track_caller]
+    pub fn start(self) -> Roles {
+        let mut roles = self.start_managers();
+        (1..=3).for_each(|n| roles.start_node(n));
+        roles.until_ready();
+        roles
+    }
+
+    /// Starts only the managers. Does not wait until they are ready.
+    #[track_caller]
+    pub fn start_managers(self) -> Roles {
+        let mut roles = Roles::prepare(self);
+        roles.identity = self.is_secure.then(|| roles.new_ca("ca.pem"));
+        roles.spawn_managers();
+        roles
+    }
+}
