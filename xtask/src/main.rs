@@ -16,7 +16,7 @@ mod threads;
 mod tools;
 mod workspace;
 
-use checks::report;
+use checks::{Group, Selection, report};
 use clap::{Args, Parser, Subcommand};
 use package::Build;
 use std::process::ExitCode;
@@ -25,13 +25,19 @@ use std::process::ExitCode;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Task {
-    /// Run all checks, or quickly check one crate
+    /// Run all checks but the slow groups, or quickly check one crate
     Test {
         /// Check only this crate's format and lints, and run its tests without optimization
         #[arg(value_name = "CRATE")]
         package: Option<String>,
         /// Run only the tests that have this in their name
         name: Option<String>,
+        /// Run the slow groups, too
+        #[arg(long, conflicts_with_all = ["package", "group"])]
+        all: bool,
+        /// Run only these slow groups
+        #[arg(long, value_delimiter = ',', conflicts_with = "package")]
+        group: Vec<Group>,
     },
     /// Check the project's rules that no other tool checks
     Lint,
@@ -49,7 +55,7 @@ enum Task {
     Image(BuildOptions),
     /// Check the Helm chart, its alerts and its dashboard
     Chart,
-    /// Build the last release in target/released, for the upgrade tests
+    /// Build the released versions in target/released, for the upgrade tests
     Released,
     /// Run one benchmark, or all but `database`, `cloud`, `steady` and `scale`
     Bench {
@@ -61,7 +67,7 @@ enum Task {
     History(History),
     /// Check that the simulator finds deliberate bugs
     Mutants {
-        /// Run only the canaries, as `cargo xtask test` does
+        /// Run only the canaries, as `cargo xtask test --all` does
         #[arg(long, conflicts_with_all = ["only", "seeds"])]
         canaries: bool,
         /// Try only this bug
@@ -121,8 +127,9 @@ impl PassedOn {
 /// Exit codes: 0 for success, 1 if something failed, 2 for wrong usage.
 fn main() -> ExitCode {
     let has_passed = match Task::parse() {
-        Task::Test { package: None, .. } => checks::run(),
-        Task::Test { package: Some(package), name } => checks::run_for(&package, name.as_deref()),
+        Task::Test { all: true, .. } => checks::run(Selection::all()),
+        Task::Test { package: None, group, .. } => checks::run(Selection::only(group)),
+        Task::Test { package: Some(package), name, .. } => checks::run_for(&package, name.as_deref()),
         Task::Lint => report("lint", lint::run),
         Task::Deny => report("dependencies", checks::deny),
         Task::Python => report("Python", checks::python::run),
@@ -131,7 +138,7 @@ fn main() -> ExitCode {
         Task::Package(options) => report("packages", || package::run(options.build())),
         Task::Image(options) => report("image", || image::run(options.build())),
         Task::Chart => report("chart", chart::run),
-        Task::Released => report("the last release", released::build),
+        Task::Released => report("build of the releases", released::build),
         Task::Bench { benchmark } => benchmark.map_or_else(bench::run_all, |benchmark| benchmark.run()),
         Task::History(History::Check { file }) => report("history", || history::check(&file)),
         Task::Mutants { canaries: true, .. } => report("canaries", mutants::canaries),
@@ -159,7 +166,13 @@ mod tests {
 
     #[test]
     fn mistakes_are_refused() {
-        for line in ["mutants --only a --only b", "mutants --seeds 0", "test --all", "bench nothing"] {
+        for line in [
+            "mutants --only a --only b",
+            "mutants --seeds 0",
+            "test store --all",
+            "test --group nothing",
+            "bench nothing",
+        ] {
             assert!(parse(line).is_err(), "{line}");
         }
     }

@@ -74,15 +74,14 @@ const REGRESSIONS: &str = "crates/testing/simulator/seeds.txt";
 
 /// Runs the simulator with these arguments.
 pub(crate) fn run(arguments: &[&str]) -> Result<(), String> {
-    let mut command =
-        workspace::cargo(&["run", "--quiet", "--profile", "sim", "--package", "quoin-simulator", "--"]);
+    let mut command = workspace::cargo(&["run", "--profile", "sim", "--package", "quoin-simulator", "--"]);
     workspace::run(command.args(arguments))
 }
 
-/// Runs the entries of [`REGRESSIONS`] and the seeds of [`SEEDS`], on processors that have nothing else to do, and checks
-/// that they reach every mark. All scenarios run, even if one fails. Returns the output, too. The program is the one that
-/// the tests' build has left behind: it is slower than with [`run`], but that costs less time than another build.
-pub(crate) fn check() -> (String, Result<(), String>) {
+/// Runs the entries of [`REGRESSIONS`] and the seeds of [`SEEDS`], and checks that they reach every mark. All scenarios
+/// run, even if one fails. The program is the one that the tests' build has left behind: it is slower than with [`run`],
+/// but that costs less time than another build.
+pub(crate) fn check() -> Result<(), String> {
     let mut runs = vec![vec!["--regressions", REGRESSIONS]];
     for (scenario, seeds) in SEEDS {
         runs.push(vec!["--scenario", scenario, "--seed", "0", "--seeds", seeds]);
@@ -90,14 +89,11 @@ pub(crate) fn check() -> (String, Result<(), String>) {
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
     let done = threads::map(&runs, processors, |arguments| simulate(arguments));
     let failed = done.iter().filter(|(_, has_passed)| !has_passed).count();
-    let output: String = done.into_iter().map(|(output, _)| output).collect();
-    let (marks, others): (Vec<&str>, Vec<&str>) = output.lines().partition(|line| line.starts_with("mark "));
-    let reached = marks.iter().filter_map(|line| line.split(' ').nth(1)).collect();
-    let result = match failed {
+    let reached = done.iter().flat_map(|(marks, _)| marks).map(String::as_str).collect();
+    match failed {
         0 => marks_below(&workspace::root().join("crates")).and_then(|marks| check_marks(&marks, &reached)),
         failed => Err(format!("{failed} runs failed: see above for the seeds and how to repeat them")),
-    };
-    (others.join("\n") + "\n", result)
+    }
 }
 
 fn check_marks(marks: &[String], reached: &BTreeSet<&str>) -> Result<(), String> {
@@ -129,18 +125,22 @@ fn marks_in(text: &str) -> Vec<String> {
     code.split("mark!(").skip(1).filter_map(name).collect()
 }
 
-/// Runs the simulator that was built. Returns its output, and whether nothing failed.
-fn simulate(arguments: &[&str]) -> (String, bool) {
+/// Runs the simulator that was built, and prints its report. Returns the marks that it has reached, and whether nothing
+/// failed.
+fn simulate(arguments: &[&str]) -> (Vec<String>, bool) {
     let binary = workspace::built("quoin-sim");
     let mut command = Command::new(&binary);
-    command.args(arguments).arg("--marks").current_dir(workspace::root());
-    match workspace::when_idle(&command).output() {
-        Ok(ran) => {
-            let output = [ran.stdout, ran.stderr].concat();
-            (String::from_utf8_lossy(&output).into_owned(), ran.status.success())
-        }
-        Err(error) => (format!("{} cannot be started: {error}\n", binary.display()), false),
-    }
+    let (output, has_passed) =
+        match command.args(arguments).arg("--marks").current_dir(workspace::root()).output() {
+            Ok(ran) => (
+                String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned(),
+                ran.status.success(),
+            ),
+            Err(error) => (format!("{} cannot be started: {error}", binary.display()), false),
+        };
+    let (marks, report): (Vec<&str>, Vec<&str>) = output.lines().partition(|line| line.starts_with("mark "));
+    println!("{}", report.join("\n"));
+    (marks.iter().filter_map(|line| line.split(' ').nth(1)).map(str::to_owned).collect(), has_passed)
 }
 
 #[cfg(test)]

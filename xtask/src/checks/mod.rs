@@ -1,37 +1,55 @@
-//! `cargo xtask test`: runs all checks, step by step, and lists the failures at the end.
+//! `cargo xtask test`: runs the checks, step by step, and lists the failures at the end.
 
+mod groups;
 mod nextest;
 mod one_crate;
 pub(crate) mod python;
 pub(crate) mod script;
 mod steps;
+mod times;
+
+pub(crate) use groups::{Group, Selection};
 
 use crate::package::{self, Build};
 use crate::threads::join;
 use crate::tools::{self, conda};
 use crate::workspace::{self, PROFILE};
 use crate::{chart, lint, mutants, released, sim};
-use std::thread::{self, ScopedJoinHandle};
+use std::thread;
 use steps::{Outcome, check, step, summarize};
 
-/// The tests that need the last release, as a filter of nextest.
-const UPGRADES: &str = "(package(quoin-e2e) & test(/^upgrade::/))";
-/// The tests that mount filesystems on this machine.
-const AS_ROOT: &str = "(package(quoin-e2e) & test(/::as_root_/))";
-
 /// Runs all steps, even if one fails, unless the others need it. Returns `true` if none failed.
-pub(crate) fn run() -> bool {
+pub(crate) fn run(mut selection: Selection) -> bool {
     summarize(|| {
-        check("the project's own lints", lint::run)
-            .and(check("format", || workspace::run(&mut workspace::cargo(&["fmt", "--all", "--check"]))))
-            .and(prepare().and_then(|| {
-                check("dependencies", deny)
-                    .and(check("Python", python::run))
-                    .and(check("JavaScript", script::run))
-                    .and(check("canaries", mutants::canaries))
-                    .and(test())
-            }))
+        let left_out = selection.left_out().into_iter().filter(|_| selection.has_ordinary);
+        let mut outcome =
+            Outcome { not_run: left_out.map(|group| group.to_string()).collect(), ..Outcome::default() };
+        selection.groups.retain(|group| {
+            let obstacle = obstacle(*group);
+            outcome.not_run.extend(obstacle.map(|why| format!("{group}: {why}")));
+            obstacle.is_none()
+        });
+        if !selection.has_ordinary && selection.groups.is_empty() {
+            return outcome.and(Outcome::failed("none of these groups can run here".to_owned()));
+        }
+        if selection.has_ordinary {
+            outcome = outcome
+                .and(check("the project's own lints", lint::run))
+                .and(check("format", || workspace::run(&mut workspace::cargo(&["fmt", "--all", "--check"]))));
+        }
+        outcome.and(prepare().and_then(|| test(&selection)))
     })
+}
+
+/// Why a group cannot run on this machine.
+fn obstacle(group: Group) -> Option<&'static str> {
+    match group {
+        Group::Postgres if !tools::may_mount() => Some("needs root, /dev/fuse and loop devices"),
+        Group::Upgrades if !released::is_in_history() => {
+            Some("needs git's history (`git fetch --unshallow`)")
+        }
+        _ => None,
+    }
 }
 
 /// The same as [`run`] for one crate, and perhaps only some of its tests.
@@ -58,39 +76,36 @@ fn prepare() -> Outcome {
     check("linker", tools::linker::provide).and_then(|| {
         thread::scope(|scope| {
             let tools = scope.spawn(tools::for_full_run);
-            let mut build = workspace::full_build(&["test", "--all-targets", "--no-run", "--quiet"]);
+            let mut build = workspace::full_build(&["test", "--all-targets", "--no-run"]);
             check("build and clippy", || workspace::run(&mut build)).and(check("tools", || join(tools)))
         })
     })
 }
 
-/// Many tests mostly wait, so the simulator runs meanwhile, and the last release is built. These get a processor only
-/// when nothing else wants it.
-fn test() -> Outcome {
-    thread::scope(|scope| {
-        let simulator = scope.spawn(sim::check);
-        let release = released::is_in_history().then(|| scope.spawn(released::build));
-        let mut doc_tests = workspace::full_build(&["test", "--doc", "--no-fail-fast", "--quiet"]);
-        check("doc tests", || workspace::run(&mut doc_tests))
-            .and(check("chart", || chart::check(&workspace::built("quoin"))))
-            .and(check("packages", || package::run(Build::Debug)))
-            .and(step("tests", most_tests))
-            .and(upgrade(release))
-            .and(check("simulator", || {
-                let (output, result) = join(simulator);
-                print!("{output}");
-                result
-            }))
-    })
+fn test(selection: &Selection) -> Outcome {
+    let mut outcome = if selection.has_ordinary { without_clusters() } else { Outcome::default() };
+    if selection.has(Group::Canaries) {
+        outcome = outcome.and(check("canaries", mutants::canaries));
+    }
+    if selection.has(Group::Upgrades) {
+        let chart = || check("chart with the last release", || chart::check_older(&released::program()));
+        outcome = outcome.and(check("build of the releases", released::build).and_then(chart));
+    }
+    let Some(filter) = selection.end_to_end() else { return outcome };
+    let packages = check("packages", || package::run(Build::Debug));
+    outcome.and(packages.and_then(|| step("end-to-end tests", || tests(&filter))))
 }
 
-/// All but the upgrade tests, as far as this machine can run them.
-fn most_tests() -> Outcome {
-    if tools::may_mount() {
-        return tests(&format!("not {UPGRADES}"));
-    }
-    let left_out = "the tests with PostgreSQL, which need root, /dev/fuse and loop devices".to_owned();
-    tests(&format!("not {UPGRADES} and not {AS_ROOT}")).and(Outcome::not_run(left_out))
+/// The ordinary run's steps between the build and the end-to-end tests.
+fn without_clusters() -> Outcome {
+    let mut doc_tests = workspace::full_build(&["test", "--doc", "--no-fail-fast", "--quiet"]);
+    check("dependencies", deny)
+        .and(check("Python", python::run))
+        .and(check("JavaScript", script::run))
+        .and(check("doc tests", || workspace::run(&mut doc_tests)))
+        .and(check("chart", || chart::check(&workspace::built("quoin"))))
+        .and(step("the crates' tests", || tests("not package(quoin-e2e)")))
+        .and(check("simulator", sim::check))
 }
 
 fn tests(filter: &str) -> Outcome {
@@ -102,18 +117,5 @@ fn tests(filter: &str) -> Outcome {
             "--filterset",
             filter,
         ])
-    })
-}
-
-fn upgrade(release: Option<ScopedJoinHandle<'_, Result<(), String>>>) -> Outcome {
-    let Some(release) = release else {
-        return Outcome::not_run(format!(
-            "the upgrade from {}, which this checkout lacks (`git fetch --unshallow`)",
-            released::COMMIT
-        ));
-    };
-    check("build of the last release", || join(release)).and_then(|| {
-        step("upgrade from the last release", || tests(UPGRADES))
-            .and(check("chart with the last release", || chart::check_older(&released::program())))
     })
 }

@@ -7,6 +7,7 @@ use std::fs;
 use std::num::NonZero;
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 /// How much of a panic's message is kept with the name of its test, because the end of a long log is what people see.
 const REASON_LINES_MAX: usize = 4;
@@ -21,7 +22,7 @@ fn try_run(select: impl Fn(&mut Command) -> &mut Command) -> Result<Outcome, Str
     let profile = profile();
     let nextest = |arguments: &[&str]| {
         let mut command = workspace::in_root(NEXTEST.command());
-        select(command.arg("nextest").args(arguments).args(["--profile", profile, "--cargo-quiet"]));
+        select(command.arg("nextest").args(arguments).args(["--profile", profile]));
         command
     };
     let report = workspace::root().join("target/nextest").join(profile).join("junit.xml");
@@ -69,9 +70,13 @@ fn read_report(xml: &str) -> Result<Outcome, roxmltree::Error> {
     let report = roxmltree::Document::parse(xml)?;
     let mut outcome = Outcome::default();
     for test in report.descendants().filter(|node| node.has_tag_name("testcase")) {
+        let [program, name] = ["classname", "name"].map(|key| test.attribute(key).unwrap_or_default());
+        let time = test
+            .attribute("time")
+            .and_then(|seconds| Duration::try_from_secs_f64(seconds.parse().ok()?).ok());
+        outcome.times.tests.extend(time.map(|time| (format!("{program} {name}"), time)));
         let child = |tag| test.children().find(|node| node.has_tag_name(tag));
         if let Some(failure) = child("failure").or_else(|| child("error")) {
-            let [program, name] = ["classname", "name"].map(|key| test.attribute(key).unwrap_or_default());
             let reason = failure.text().or(failure.attribute("type")).unwrap_or_default();
             outcome.failures.push(format!("{program} {name}{}", shortened(reason)));
         } else if child("skipped").is_none() {
@@ -95,7 +100,7 @@ mod tests {
     const REPORT: &str = r#"<?xml version="1.0" encoding="UTF-8"?>
 <testsuites name="nextest-run">
     <testsuite name="a::suite">
-        <testcase name="passes" classname="a::suite"><system-out>FAILED</system-out></testcase>
+        <testcase name="passes" classname="a::suite" time="1.5"><system-out>FAILED</system-out></testcase>
         <testcase name="is_ignored" classname="a::suite"><skipped/></testcase>
         <testcase name="panics" classname="a::suite">
             <failure type="test failure with exit code 101">thread &apos;panics&apos; panicked at a.rs:3:5:
@@ -113,6 +118,7 @@ note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace</f
     fn tests_are_counted_and_failures_are_explained() {
         let outcome = read_report(REPORT).unwrap();
         assert_eq!(outcome.passed, 1);
+        assert_eq!(outcome.times.tests, [("a::suite passes".to_owned(), Duration::from_millis(1500))]);
         assert_eq!(
             outcome.failures,
             [

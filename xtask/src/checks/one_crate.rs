@@ -44,7 +44,7 @@ pub(super) fn run(name: &str, filter: Option<&str>) -> Outcome {
         workspace::run(workspace::cargo(&[command, "--package", &name]).args(more))
     };
     let mut outcome = check("format", || cargo("fmt", &["--check"]))
-        .and(check("clippy", || cargo("clippy", &["--all-targets", "--quiet", "--", "-Dwarnings"])));
+        .and(check("clippy", || cargo("clippy", &["--all-targets", "--", "-Dwarnings"])));
     if filter.is_none() && targets.iter().any(|target| target.doctest) {
         outcome = outcome.and(check("doc tests", || cargo("test", &["--doc", "--quiet"])));
     }
@@ -68,7 +68,7 @@ fn test(package: &str, filter: Option<&str>) -> Outcome {
     let mut not_run = Vec::new();
     if package == END_TO_END && filter.is_none() {
         arguments.extend(["--filterset", WITHOUT_PACKAGES]);
-        not_run.push("the tests of packages and upgrades, which `cargo xtask test` runs".to_owned());
+        not_run.push("the tests of packages and upgrades, which `cargo xtask test --all` runs".to_owned());
     }
     let mut variables = Vec::new();
     for (_, variable, cases) in FEWER_CASES.iter().filter(|(of, ..)| *of == package) {

@@ -1,7 +1,7 @@
 //! Runs the steps of a check, counts what passed, and lists what failed.
 
-use crate::{clock, tools};
-use std::time::Duration;
+use super::times::{Stopwatch, Times, minutes};
+use crate::tools;
 
 /// The outcome of one or more steps.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -11,15 +11,12 @@ pub(super) struct Outcome {
     pub(super) not_run: Vec<String>,
     /// The names of failed tests with their panics, or other reasons.
     pub(super) failures: Vec<String>,
+    pub(super) times: Times,
 }
 
 impl Outcome {
     pub(super) fn failed(failure: String) -> Outcome {
         Outcome { failures: vec![failure], ..Outcome::default() }
-    }
-
-    pub(super) fn not_run(what: String) -> Outcome {
-        Outcome { not_run: vec![what], ..Outcome::default() }
     }
 
     pub(super) fn has_passed(&self) -> bool {
@@ -30,6 +27,8 @@ impl Outcome {
         self.passed += other.passed;
         self.not_run.extend(other.not_run);
         self.failures.extend(other.failures);
+        self.times.steps.extend(other.times.steps);
+        self.times.tests.extend(other.times.tests);
         self
     }
 
@@ -39,11 +38,11 @@ impl Outcome {
     }
 }
 
-/// Runs steps. The last lines show what failed, and how many tests and checks passed and failed.
+/// Runs steps. The last lines show where the time went, what was left out or failed, and how much passed.
 pub(super) fn summarize(steps: impl FnOnce() -> Outcome) -> bool {
-    let start = clock::now();
+    let stopwatch = Stopwatch::start();
     let total = check("Rust toolchain", tools::components).and_then(steps);
-    println!("\n{} in total", minutes(start.elapsed()));
+    println!("{}\n", total.times.clone().table(stopwatch.read()));
     for check in &total.not_run {
         println!("NOT RUN: {check}");
     }
@@ -57,10 +56,12 @@ pub(super) fn summarize(steps: impl FnOnce() -> Outcome) -> bool {
 /// Runs a step between two headings, and puts its name before its failures.
 pub(super) fn step(name: &str, run: impl FnOnce() -> Outcome) -> Outcome {
     println!("\n==== {name}");
-    let start = clock::now();
+    let stopwatch = Stopwatch::start();
     let mut outcome = run();
     let word = if outcome.has_passed() { "passed" } else { "FAILED" };
-    println!("==== {name}: {word} in {}", minutes(start.elapsed()));
+    let spent = stopwatch.read();
+    println!("==== {name}: {word} in {}", minutes(spent.wall));
+    outcome.times.steps.push((name.to_owned(), spent));
     for failure in &mut outcome.failures {
         *failure = format!("{name}: {failure}");
     }
@@ -78,13 +79,6 @@ pub(super) fn check(name: &str, run: impl FnOnce() -> Result<(), String>) -> Out
     })
 }
 
-fn minutes(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ ..60 => format!("{seconds}.{} s", time.subsec_millis() / 100),
-        seconds => format!("{} min {} s", seconds / 60, seconds % 60),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,13 +86,8 @@ mod tests {
     #[test]
     fn failures_name_their_step_and_stop_the_steps_that_depend_on_them() {
         let total = check("one", || Ok(())).and_then(|| check("two", || Err("bad".to_owned())));
-        assert_eq!(total, Outcome { passed: 1, ..Outcome::failed("two: bad".to_owned()) });
+        assert_eq!(total.passed, 1);
+        assert_eq!(total.failures, ["two: bad"]);
         assert!(!total.and_then(|| unreachable!()).has_passed());
-    }
-
-    #[test]
-    fn a_minute_has_fewer_than_60_seconds() {
-        let shown = [1_240, 59_960, 61_000, 119_600].map(|ms| minutes(Duration::from_millis(ms)));
-        assert_eq!(shown, ["1.2 s", "59.9 s", "1 min 1 s", "1 min 59 s"]);
     }
 }

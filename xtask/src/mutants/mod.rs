@@ -150,7 +150,7 @@ fn copy_sources(root: &Path, table: &Table) -> Result<PathBuf, String> {
 /// Builds the copy's simulator for many seeds, and returns the path of the binary.
 fn build_optimized(sources: &Path) -> Result<PathBuf, String> {
     let target = sources.with_file_name("build");
-    let mut cargo = workspace::cargo(&["build", "--release", "--quiet", "--package", "quoin-simulator"]);
+    let mut cargo = workspace::cargo(&["build", "--release", "--package", "quoin-simulator"]);
     workspace::run(cargo.current_dir(sources).env("CARGO_TARGET_DIR", &target))?;
     Ok(target.join("release/quoin-sim"))
 }
@@ -158,7 +158,7 @@ fn build_optimized(sources: &Path) -> Result<PathBuf, String> {
 /// Builds the copy's simulator with the third-party crates of the tests' build, and returns the path of the binary.
 fn build_quickly(sources: &Path) -> Result<PathBuf, String> {
     let target = sources.with_file_name("canaries");
-    let mut cargo = workspace::cargo(&["build", "--quiet", "--profile", workspace::PROFILE]);
+    let mut cargo = workspace::cargo(&["build", "--profile", workspace::PROFILE]);
     // With the whole workspace and any test selected, cargo gives those crates the same features as in the tests' build.
     cargo.args(["--workspace", "--bin", "quoin-sim", "--test", "repeat"]);
     cargo.env("CARGO_BUILD_BUILD_DIR", workspace::target()).env("CARGO_TARGET_DIR", &target);
