@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
-use quoin_e2e::{Dev, Load, until};
+use quoin_e2e::{Cluster, Dev, Load, until};
 use serde_json::Value;
 use std::fs;
 
@@ -53,7 +53,7 @@ fn a_node_is_drained_under_load_and_gets_another_disk() {
     assert!(ran.stdout.contains(&format!("start {lost} with its new disk")), "{ran:?}");
     assert!(holders(&dev).contains(&drained) && !holders(&dev).contains(&lost));
     dev.control("start", &process(&lost));
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     assert_eq!(dev.json(&["node", "show", &lost])["mode"], "open");
 
     let work = load.stop();
@@ -89,13 +89,13 @@ fn three_machines_refill_a_replaced_disk_in_place() {
     });
     dev.quoin(&["disk", "replace", "node-1"]).ok();
     dev.control("start", &process("node-1"));
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     // The second one is replaced while it still works.
     let ran = dev.quoin(&["disk", "replace", "node-2"]).ok();
     assert!(ran.stdout.contains("2 copies of node-2 cannot move"), "{ran:?}");
     dev.control("stop", &process("node-2")).ok();
     start_with_new_disk(&dev, "node-2");
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     // Only the two new disks are left.
     dev.kill(&process("node-3"));
     let work = load.stop();
@@ -140,5 +140,5 @@ fn a_node_without_another_place_for_its_copies_says_so_and_keeps_them() {
     assert_eq!(over["nodes"][0]["maintenance_ms"], 0);
     dev.control("start", "storage-node-1").ok();
     dev.quoin(&["node", "maintenance", "node-2", "--for", "1h", "--wait", "20s"]).ok();
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
 }

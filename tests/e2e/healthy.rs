@@ -3,7 +3,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, dev::healths, http, until};
+use quoin_e2e::{Cluster, Dev, dev::healths, http, until};
 use serde_json::Value;
 
 /// Runs `quoin status --wait` and returns the status that it prints.

@@ -6,7 +6,7 @@ use quoin_e2e::pattern::{self, BLOCK};
 use quoin_e2e::processes::Signal;
 use quoin_e2e::record::Plan;
 use quoin_e2e::sockets::Connection;
-use quoin_e2e::{Nbd, Record, Roles, clock, until};
+use quoin_e2e::{Cluster, Nbd, Record, Roles, clock, until};
 use std::time::Duration;
 
 const PLAN: Plan = Plan {

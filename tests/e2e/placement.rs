@@ -1,7 +1,7 @@
 //! Copies on nodes with given labels and near their clients, and what `volume show` says about them.
 
 use crate::PATIENCE;
-use quoin_e2e::{Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, until};
 
 #[test]
 fn copies_go_where_they_are_wanted_and_say_why() {

@@ -1,7 +1,7 @@
 //! What the commands for policies delete. `fleet` tests the schedule.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, until};
+use quoin_e2e::{Cluster, Dev, until};
 use serde_json::json;
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, until};
+use quoin_e2e::{Cluster, Dev, until};
 use serde_json::{Value, json};
 
 const MIB: u64 = 1 << 20;

@@ -1,7 +1,7 @@
 //! What volumes and snapshots take of the disks, as the commands show it.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, until};
+use quoin_e2e::{Cluster, Dev, until};
 
 const MIB: u64 = 1 << 20;
 
@@ -19,7 +19,7 @@ fn until_shown(dev: &Dev, expected: &[u64]) {
 
 #[test]
 fn deleting_a_snapshot_frees_what_the_list_says() {
-    let dev = Dev::start(&["--size", "64MiB"]);
+    let dev = Dev::start(&["--managers", "3", "--size", "64MiB"]);
     let mut nbd = dev.nbd();
     for (mib, snapshot) in [(8, Some("a")), (1, Some("b")), (4, None)] {
         nbd.write(0, &vec![mib as u8; (mib * MIB) as usize]).unwrap();

@@ -2,8 +2,7 @@
 
 use super::{logged_in, quoin};
 use crate::PATIENCE;
-use crate::sources::until_unused;
-use quoin_e2e::{Browser, Dev, until};
+use quoin_e2e::{Browser, Cluster, Dev, until};
 use serde_json::{Value, json};
 
 /// Fills in the form if there is one, expects the command, and confirms it.
@@ -105,7 +104,6 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
     );
     assert!(!dev.quoin(&["snapshot", "list", "db"]).ok().stdout.contains("tuesday"));
 
-    until_unused(&dev, "db");
     browser.click_in_row("monday", "Roll back");
     browser.fill("Type db to confirm", "dev");
     browser.check("action-review");
@@ -119,7 +117,6 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
     );
     assert_eq!(first_byte(&dev, "db"), 1);
 
-    until_unused(&dev, "test");
     browser.click("Volumes");
     browser.click("test");
     browser.click("Delete");
@@ -156,7 +153,7 @@ fn a_node_is_cordoned_maintained_and_drained_and_a_bundle_is_downloaded() {
     browser.click("Uncordon");
     carry_out(&browser, &[], "quoin node uncordon node-3", "Uncordon a storage node");
     assert_eq!(node()["mode"], "open");
-    dev.until_healthy(PATIENCE);
+    dev.until_healthy();
     browser.click("Announce maintenance");
     carry_out(
         &browser,

@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use crate::backups::policies::damage_and_check;
 use crate::backups::write;
 use quoin_e2e::console::{Session, address_in, use_link};
-use quoin_e2e::{Dev, http, until};
+use quoin_e2e::{Cluster, Dev, http, until};
 
 const CREATE: &str = "action=create&name=new&size=1GiB&copies=3";
 

@@ -5,7 +5,7 @@ mod guards;
 mod screens;
 mod shared;
 
-use quoin_e2e::{Browser, Dev};
+use quoin_e2e::{Browser, Cluster, Dev};
 
 const SAFE: &str = "Your data is safe: any one machine can fail without affecting clients.";
 /// It changes the page's title if it is ever taken for markup.

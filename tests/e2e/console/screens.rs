@@ -3,7 +3,7 @@
 use super::{MARKUP, SAFE, logged_in, quoin};
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
-use quoin_e2e::{Browser, Dev, Load};
+use quoin_e2e::{Browser, Cluster, Dev, Load};
 use serde_json::json;
 
 /// Visits the screens in the navigation, waits for what each must show, and checks it.
@@ -106,7 +106,7 @@ fn a_lost_node_appears_without_a_reload_and_so_does_its_return() {
 
 #[test]
 fn an_empty_cluster_says_so_and_what_is_stale_is_not_shown_as_healthy() {
-    let mut dev = Dev::start(&[]);
+    let mut dev = Dev::start(&["--managers", "3"]);
     let browser = logged_in(&dev);
     quoin(&dev, "volume delete vol1 --yes");
     browser.until_shown("has no volumes yet");

@@ -40,7 +40,7 @@ fn link(roles: &Roles, identity: &Path, url: &str) -> String {
 
 #[test]
 fn people_act_under_their_own_names_and_only_as_far_as_their_role_allows() {
-    let roles = Roles::start_secure();
+    let roles = Roles::start();
     let listen = free_address();
     let url = format!("http://{listen}");
     let _console = start(&roles, listen, &url, &[]);
@@ -57,11 +57,11 @@ fn people_act_under_their_own_names_and_only_as_far_as_their_role_allows() {
     let answer = session.post("do", &create("db"));
     assert_eq!(answer.code, 303, "{}", answer.text());
     until("the change to be logged with its caller", PATIENCE, || {
-        let logs = ["manager-1", "manager-2", "manager-3"].map(|manager| roles.log(manager)).concat();
-        if logs.lines().any(|line| line.contains("CreateVolume") && line.contains("admin/operator")) {
+        let log = roles.log("manager-1");
+        if log.lines().any(|line| line.contains("CreateVolume") && line.contains("admin/operator")) {
             Ok(())
         } else {
-            Err(logs)
+            Err(log)
         }
     });
 
@@ -91,7 +91,7 @@ fn people_act_under_their_own_names_and_only_as_far_as_their_role_allows() {
 
 #[test]
 fn it_serves_https_to_a_browser() {
-    let roles = Roles::start_secure();
+    let roles = Roles::start();
     let (listen, dir) = (free_address(), roles.beside("certificates"));
     std::fs::create_dir(&dir).unwrap();
     let (certificate, key) = Authority::new(&dir).gateway();
