@@ -10,6 +10,7 @@ fn a_lost_node_is_rebuilt_from_many_nodes_to_many_within_the_limits() {
     let attached: BTreeSet<bool> =
         fleet.state().replicas_on(NodeId(1)).map(|(volume, ..)| volume.attachment.is_some()).collect();
     assert_eq!(attached.len(), 2, "it has copies of attached and of detached volumes");
+    assert_in_three_zones(&fleet);
     fleet.nodes[0].kill();
     fleet.run(10 * MINUTE);
     assert_eq!(copies_begun(&fleet), begun);
