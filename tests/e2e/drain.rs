@@ -73,9 +73,37 @@ fn a_node_is_drained_under_load_and_gets_another_disk() {
     assert!(about(&lost).join(" ").ends_with("rebuild_done disk_replaced"), "{:?}", about(&lost));
 }
 
+/// Tries to drain, cordon and maintain nodes that cannot be spared, and leaves them as they were.
+fn assert_none_is_spare(dev: &Dev) {
+    let stuck = dev.quoin(&["node", "drain", "node-2"]).code(1);
+    assert!(stuck.stderr.contains("no other machine can take it"), "{stuck:?}");
+    let status = dev.status();
+    assert!(
+        status["healthy"] == true && status["problems"].to_string().contains("being drained"),
+        "{status}"
+    );
+    dev.quoin(&["node", "uncordon", "node-2"]).ok();
+    dev.quoin(&["node", "cordon", "node-1"]).ok();
+    let refused = dev.quoin(&["volume", "create", "idle", "--size", "64MiB"]).code(1);
+    assert!(
+        refused.stderr.contains("too few storage nodes") && refused.stderr.contains("cordoned"),
+        "{refused:?}"
+    );
+    dev.quoin(&["node", "uncordon", "node-1"]).ok();
+
+    // In `quoin dev`, each process counts as a machine.
+    let announced = dev.json(&["node", "maintenance", "node-1", "--for", "1h", "--wait", "20s"]);
+    assert_eq!(announced["nodes"][0]["name"], "node-1");
+    let refused = dev.quoin(&["node", "maintenance", "node-3", "--for", "1h", "--wait", "1s"]).code(1);
+    assert!(refused.stderr.contains("node-1 is in maintenance"), "{refused:?}");
+    let over = dev.json(&["node", "maintenance", "node-1", "--end"]);
+    assert_eq!(over["nodes"][0]["maintenance_ms"], 0);
+}
+
 #[test]
-fn three_machines_refill_a_replaced_disk_in_place() {
+fn three_machines_keep_their_copies_and_refill_a_replaced_disk_in_place() {
     let dev = Dev::start(&["--nodes", "3", "--size", "64MiB"]);
+    assert_none_is_spare(&dev);
     dev.quoin(&["volume", "create", "idle", "--size", "64MiB"]).ok();
     dev.try_nbd("idle").unwrap().write_fua(0, &vec![7; 1 << 20]).unwrap();
     let plan = Plan { clients: 2, blocks: 4096, reads_of_ten: 5, flush_every: 50 };
@@ -102,43 +130,4 @@ fn three_machines_refill_a_replaced_disk_in_place() {
     assert_eq!(work.errors, Vec::<String>::new());
     work.verify(&mut dev.nbd()).unwrap();
     assert!(dev.try_nbd("idle").unwrap().read(0, 1 << 20).unwrap() == vec![7; 1 << 20]);
-}
-
-#[test]
-fn a_node_without_another_place_for_its_copies_says_so_and_keeps_them() {
-    let dev = Dev::start(&["--nodes", "3", "--size", "64MiB"]);
-    let stuck = dev.quoin(&["node", "drain", "node-2"]).code(1);
-    assert!(stuck.stderr.contains("no other machine can take it"), "{stuck:?}");
-    let status = dev.status();
-    assert!(
-        status["healthy"] == true && status["problems"].to_string().contains("being drained"),
-        "{status}"
-    );
-    dev.quoin(&["node", "uncordon", "node-2"]).ok();
-    dev.quoin(&["node", "cordon", "node-1"]).ok();
-    let refused = dev.quoin(&["volume", "create", "v", "--size", "64MiB"]).code(1);
-    assert!(
-        refused.stderr.contains("too few storage nodes") && refused.stderr.contains("cordoned"),
-        "{refused:?}"
-    );
-    dev.quoin(&["node", "uncordon", "node-1"]).ok();
-    dev.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
-
-    // In `quoin dev`, each process counts as a machine.
-    let announced = dev.json(&["node", "maintenance", "node-1", "--for", "1h", "--wait", "20s"]);
-    assert_eq!(announced["nodes"][0]["name"], "node-1");
-    let refused = dev.quoin(&["node", "maintenance", "node-3", "--for", "1h", "--wait", "1s"]).code(1);
-    assert!(refused.stderr.contains("node-1 is in maintenance"), "{refused:?}");
-    dev.control("stop", "storage-node-1").ok();
-    until("the node to be missed", PATIENCE, || {
-        let problems = dev.status()["problems"].to_string();
-        if problems.contains("maintenance ends in 60 minutes") { Ok(()) } else { Err(problems) }
-    });
-    let refused = dev.quoin(&["node", "maintenance", "node-2", "--for", "1h"]).code(1);
-    assert!(refused.stderr.contains("clients would wait: vol1, v"), "{refused:?}");
-    let over = dev.json(&["node", "maintenance", "node-1", "--end"]);
-    assert_eq!(over["nodes"][0]["maintenance_ms"], 0);
-    dev.control("start", "storage-node-1").ok();
-    dev.quoin(&["node", "maintenance", "node-2", "--for", "1h", "--wait", "20s"]).ok();
-    dev.until_healthy();
 }

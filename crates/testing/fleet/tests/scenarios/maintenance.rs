@@ -59,6 +59,21 @@ fn a_machine_that_is_away_holds_up_the_others_but_not_itself() {
 }
 
 #[test]
+fn a_machine_that_reboots_is_expected_back_and_then_the_next_one_may_go() {
+    let mut fleet = start(THREE);
+    fleet.ask(&request(1, 60 * MINUTE, false)).unwrap();
+    fleet.nodes[0].kill();
+    fleet.run(5 * SECOND);
+    assert_says(&fleet, "maintenance ends in 60 minutes");
+    assert_refused(&mut fleet, 2, "clients would wait: volume-1, volume-2");
+    fleet.ask(&request(1, Duration::ZERO, false)).unwrap();
+    fleet.nodes[0].start();
+    fleet.until(MINUTE, is_at_rest);
+    announce(&mut fleet, 2).unwrap();
+    assert!(is_healthy(&fleet));
+}
+
+#[test]
 fn copies_that_nobody_has_confirmed_do_not_count() {
     let mut fleet = start(THREE);
     fleet.gateways[0].life = Life::CutOff;
