@@ -3,7 +3,7 @@
 use super::{MARKUP, SAFE, logged_in, quoin};
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
-use quoin_e2e::{Browser, Cluster, Dev, Load};
+use quoin_e2e::{Browser, Cluster, Dev, Load, until};
 use serde_json::json;
 
 /// Visits the screens in the navigation, waits for what each must show, and checks it.
@@ -125,7 +125,7 @@ fn an_empty_cluster_says_so_and_what_is_stale_is_not_shown_as_healthy() {
     browser.until_shown("Updates are paused");
     assert_eq!(browser.script(greens), json!(false));
     browser.click("Resume");
-    quoin_e2e::until("the colours to return", PATIENCE, || {
+    until("the colours to return", PATIENCE, || {
         if browser.script(greens) == json!(true) { Ok(()) } else { Err("grey".to_owned()) }
     });
     for manager in ["cluster-manager-1", "cluster-manager-2"] {
@@ -140,8 +140,25 @@ fn an_empty_cluster_says_so_and_what_is_stale_is_not_shown_as_healthy() {
     browser.check_log();
 }
 
+/// Adds a row above that of `vol1` while somebody uses the list of volumes.
+fn assert_an_update_keeps_what_is_in_use(dev: &Dev, browser: &Browser) {
+    browser.fill("Name, claim, namespace or gateway", "half a wo");
+    browser.until_shown("vol1");
+    browser.script("window.chosen = document.querySelector('tbody a'); chosen.focus()");
+    quoin(dev, "volume create above --size 1MiB");
+    until("the new row to be the first", PATIENCE, || {
+        let first = browser.script("return document.querySelector('tbody a').text");
+        if first == "above" { Ok(()) } else { Err(first.to_string()) }
+    });
+    let kept = browser.script(
+        "return [chosen.text, chosen.search, chosen === document.activeElement,
+                 document.querySelector('[type=search]').value]",
+    );
+    assert_eq!(kept, json!(["vol1", "?id=1", true, "half a wo"]));
+}
+
 #[test]
-fn markup_stays_text_and_a_login_can_be_ended() {
+fn markup_stays_text_links_outlast_updates_and_a_login_can_be_ended() {
     let dev = Dev::start(&[]);
     let first = dev.console_link();
     let browser = logged_in(&dev);
@@ -161,6 +178,7 @@ fn markup_stays_text_and_a_login_can_be_ended() {
     browser.until_shown("does not exist");
     stays_text();
     browser.click("Volumes");
+    assert_an_update_keeps_what_is_in_use(&dev, &browser);
     browser.fill("Name, claim, namespace or gateway", MARKUP);
     browser.click("Search");
     browser.until_shown("No volume matches");

@@ -31,15 +31,63 @@ function element(id) {
 }
 
 /**
- * Changes only what differs, so that focus, scrolling and open tables stay as they are.
+ * What a node refers to, which tells it from its siblings. It leaves out whatever changes while that stays the same.
+ * @param {Node} node
+ * @returns {unknown}
+ */
+function subject(node) {
+  if (!(node instanceof Element)) return null;
+  switch (node.localName) {
+    case "a":
+      return node.getAttribute("href");
+    case "form":
+      return [node.getAttribute("action"), [...node.querySelectorAll("[type=hidden]")].map((one) => one.outerHTML)];
+    case "input":
+      return node.getAttribute("name");
+    case "button":
+      return node.textContent;
+    case "tr":
+    case "li":
+    case "p":
+      return node.querySelector("a")?.getAttribute("href");
+    case "section":
+      return node.querySelector("h2")?.textContent;
+    case "figure":
+    case "table":
+      return node.querySelector("figcaption, th")?.textContent;
+    case "div":
+    case "dl":
+      return node.querySelector(":scope > dt")?.textContent ?? node.className;
+    default:
+      return null;
+  }
+}
+
+/**
+ * The children in their order, by key. Those with the same subject are numbered.
+ * @param {Node} parent
+ * @returns {Map<string, ChildNode>}
+ */
+function keyedChildren(parent) {
+  const [children, counts] = [new Map(), new Map()];
+  for (const child of parent.childNodes) {
+    const key = JSON.stringify([child.nodeName, subject(child)]);
+    counts.set(key, (counts.get(key) ?? 0) + 1);
+    children.set(key + counts.get(key), child);
+  }
+  return children;
+}
+
+/**
+ * Changes only what differs, so that focus, typed text, scrolling and open tables stay as they are.
  * @param {Node} shown
  * @param {Node} next
  * @returns {void}
  */
 function update(shown, next) {
   if (shown.isEqualNode(next)) return;
-  if (!(shown instanceof Element && next instanceof Element && shown.nodeName === next.nodeName)) {
-    shown.parentNode?.replaceChild(next, shown);
+  if (!(shown instanceof Element && next instanceof Element)) {
+    shown.nodeValue = next.nodeValue;
     return;
   }
   for (const name of shown.getAttributeNames()) {
@@ -48,9 +96,28 @@ function update(shown, next) {
   for (const { name, value } of next.attributes) {
     if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
   }
-  const [before, after] = [[...shown.childNodes], [...next.childNodes]];
-  after.forEach((child, at) => (before[at] ? update(before[at], child) : shown.append(child)));
-  before.slice(after.length).forEach((child) => child.remove());
+  updateChildren(shown, next);
+}
+
+/**
+ * Matches children by key, so that an element may move or go, but never comes to refer to something else.
+ * @param {Element} shown
+ * @param {Element} next
+ * @returns {void}
+ */
+function updateChildren(shown, next) {
+  const [before, after] = [keyedChildren(shown), keyedChildren(next)];
+  for (const [key, child] of before) {
+    if (!after.has(key)) child.remove();
+  }
+  let place = shown.firstChild;
+  for (const [key, child] of after) {
+    const kept = before.get(key);
+    if (kept) update(kept, child);
+    // An element that is moved loses the focus, so the others move around the one that has it.
+    if (kept && (kept === place || kept.contains(document.activeElement))) place = kept.nextSibling;
+    else shown.insertBefore(kept ?? child, place);
+  }
 }
 
 /**
@@ -63,8 +130,8 @@ function show(next) {
   for (const region of document.querySelectorAll("[data-live]")) {
     update(region, next.getElementById(region.id) ?? region);
   }
-  // Rows move, and the keyboard's focus stays with its link.
-  if (target && (focused !== document.activeElement || focused?.getAttribute("href") !== target)) {
+  // If the link with the focus is gone, another one to the same place gets it.
+  if (target && focused !== document.activeElement) {
     const link = [...element("page").querySelectorAll("a")].find((one) => one.getAttribute("href") === target);
     (link ?? element("content")).focus({ preventScroll: true });
   }
