@@ -132,7 +132,7 @@ impl Browser {
     #[track_caller]
     fn with_element(&self, xpath: &str, act: impl Fn(&str) -> Result<Value, String>) {
         until(xpath, PATIENCE, || {
-            // An update could move the element from under the pointer, or reuse it for another link.
+            // The driver clicks where the element was a moment ago, and an update could add a row above it.
             self.try_script(HOLD)?;
             let done = match self.post("/element", &json!({ "using": "xpath", "value": xpath })) {
                 Ok(found) => act(&format!("/element/{}", found[ELEMENT].as_str().unwrap_or_default())),
@@ -208,18 +208,23 @@ impl Browser {
     #[track_caller]
     pub fn check(&self, name: &str) {
         let axe = target().join("quoin-tools/web-1/node_modules/axe-core/axe.min.js");
-        self.script(&fs::read_to_string(axe).expect("`cargo xtask tools` fetches axe-core"));
+        let axe = fs::read_to_string(axe).expect("`cargo xtask tools` fetches axe-core");
+        // WebDriver takes more than twice as long to pass on so large a script.
+        self.devtools("Runtime.evaluate", &json!({ "expression": axe }));
         for (look, width, theme) in LOOKS {
             self.look(width, 900, theme);
             self.save_picture(&format!("{name}-{look}"), width, theme);
+            // The themes differ only in their colours.
+            let rules =
+                if theme == "dark" { "['color-contrast', 'link-in-text-block']" } else { "undefined" };
             // The page's own updates would change it under axe's hands.
             self.script(HOLD);
-            let found = self.script(
-                "const { violations } = await axe.run({ preload: false, resultTypes: ['violations'] });
-                 const { scrollWidth, clientWidth } = document.documentElement;
-                 return violations.flatMap((one) => one.nodes.map((node) => `${one.id}: ${node.html} ${node.failureSummary}`))
-                     .concat(scrollWidth > clientWidth ? [`it is ${scrollWidth} pixels wide`] : []);",
-            );
+            let found = self.script(&format!(
+                "const {{ violations }} = await axe.run({{ runOnly: {rules}, preload: false, resultTypes: ['violations'] }});
+                 const {{ scrollWidth, clientWidth }} = document.documentElement;
+                 return violations.flatMap((one) => one.nodes.map((node) => `${{one.id}}: ${{node.html}} ${{node.failureSummary}}`))
+                     .concat(scrollWidth > clientWidth ? [`it is ${{scrollWidth}} pixels wide`] : []);",
+            ));
             self.script(RELEASE);
             assert_eq!(found, json!([]), "{name}, {look}");
         }
