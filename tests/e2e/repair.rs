@@ -83,7 +83,7 @@ fn used(dev: &Dev) -> Vec<u64> {
 #[test]
 fn a_new_node_gets_its_share_of_the_copies() {
     let dev = Dev::start(&["--nodes", "4", "--size", "64MiB"]);
-    let capacity = 1_u64 << 30;
+    let capacity = 256_u64 << 20;
     dev.restart_with("cluster-manager-1", "replace_after", Some("'1s'"));
     for n in 1..=4 {
         dev.restart_with(&format!("storage-node-{n}"), "capacity", Some(&capacity.to_string()));
@@ -91,8 +91,8 @@ fn a_new_node_gets_its_share_of_the_copies() {
     dev.quoin(&["node", "cordon", "node-4"]).ok();
     let volumes: Vec<String> = (1..=8).map(|n| format!("v{n}")).collect();
     for name in &volumes {
-        dev.quoin(&["volume", "create", name, "--size", "32MiB"]).ok();
-        dev.try_nbd(name).unwrap().write_fua(0, &vec![3; 32 << 20]).unwrap();
+        dev.quoin(&["volume", "create", name, "--size", "8MiB"]).ok();
+        dev.try_nbd(name).unwrap().write_fua(0, &vec![3; 8 << 20]).unwrap();
     }
     dev.quoin(&["node", "uncordon", "node-4"]).ok();
     until("all nodes to be about as full", PATIENCE, || {
@@ -101,6 +101,6 @@ fn a_new_node_gets_its_share_of_the_copies() {
         if apart <= capacity / 10 { Ok(()) } else { Err(format!("{used:?}")) }
     });
     for name in &volumes {
-        assert!(dev.try_nbd(name).unwrap().read(0, 32 << 20).unwrap() == vec![3; 32 << 20], "{name}");
+        assert!(dev.try_nbd(name).unwrap().read(0, 8 << 20).unwrap() == vec![3; 8 << 20], "{name}");
     }
 }
