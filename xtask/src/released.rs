@@ -1,4 +1,4 @@
-//! `cargo xtask released`: builds the last release from git's history, for the tests that run it beside this version.
+//! `cargo xtask released`: builds releases from git's history, for the tests that run them beside this version.
 
 use crate::workspace::{self, PROFILE, at};
 use std::fs;
@@ -6,56 +6,71 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The last release.
-pub(crate) const COMMIT: &str = "b35ac35";
+pub(crate) const COMMIT: &str = "4ea71646";
+/// The releases that the upgrade tests run: the last one, and 0.2.0.
+const COMMITS: [&str; 2] = [COMMIT, "b35ac35"];
 const PROFILES: &str = "\n[profile.";
 
-/// Whether the release's sources are available. A shallow clone or an exported tree lacks them.
+/// Whether the releases' sources are available. A shallow clone or an exported tree lacks them.
 pub(crate) fn is_in_history() -> bool {
-    workspace::output(&mut git(&["cat-file", "-e", &format!("{COMMIT}^{{commit}}")])).is_ok()
+    COMMITS.iter().all(|commit| {
+        workspace::output(&mut git(&["cat-file", "-e", &format!("{commit}^{{commit}}")])).is_ok()
+    })
 }
 
-/// Where [`build`] leaves the release's program.
+/// Where [`build`] leaves the program of the last release.
 pub(crate) fn program() -> PathBuf {
-    workspace::target().join("released/quoin")
+    dir_of(COMMIT).join("quoin")
 }
 
-/// Provides the [`program`]. It is built once, on processors that have nothing else to do.
+fn dir_of(commit: &str) -> PathBuf {
+    workspace::target().join("released").join(commit)
+}
+
+/// Provides the releases' programs. They are built once, on processors that have nothing else to do.
 pub(crate) fn build() -> Result<(), String> {
-    let dir = workspace::target().join("released");
-    let (source, built) = (dir.join("source"), dir.join(COMMIT));
-    if built.exists() {
+    if COMMITS.iter().all(|commit| dir_of(commit).join("quoin").exists()) {
         return Ok(());
     }
+    let dir = workspace::target().join("released");
+    let (source, target) = (dir.join("source"), dir.join("target"));
     workspace::empty_dir(&dir)?;
-    extract(&source)?;
-    reuse_dependencies(&source)?;
-    let mut cargo = workspace::cargo(&["build", "--locked", "--package", "quoin", "--profile", PROFILE]);
-    cargo.args(["--target-dir", "target"]).current_dir(&source);
-    workspace::output(&mut workspace::when_idle(
-        cargo.env("QUOIN_COMMIT", COMMIT).env_remove("CARGO_BUILD_TARGET"),
-    ))?;
-    fs::rename(source.join("target").join(PROFILE).join("quoin"), program())
-        .and_then(|()| fs::remove_dir_all(&source))
-        .map_err(at(&dir))?;
-    workspace::write(&built, "")
+    reuse_dependencies(&target)?;
+    for commit in COMMITS {
+        extract(commit, &source)?;
+        compile(commit, &source, &target)?;
+    }
+    fs::remove_dir_all(&source).and_then(|()| fs::remove_dir_all(&target)).map_err(at(&dir))
 }
 
-fn extract(source: &Path) -> Result<(), String> {
+/// Unpacks a release's sources, and gives them today's profiles.
+fn extract(commit: &str, source: &Path) -> Result<(), String> {
     workspace::empty_dir(source)?;
-    workspace::output(git(&["archive", COMMIT, "--output"]).arg(source.join("source.tar")))?;
-    // The files get the present time, so that cargo does not mistake a build of today's sources for theirs.
+    workspace::output(git(&["archive", commit, "--output"]).arg(source.join("source.tar")))?;
+    // The files get the present time, so that cargo does not mistake a build of other sources for theirs.
     let mut tar = Command::new("tar");
-    workspace::output(tar.args(["--extract", "--touch", "--file", "source.tar"]).current_dir(source))
-        .map(drop)
+    workspace::output(tar.args(["--extract", "--touch", "--file", "source.tar"]).current_dir(source))?;
+    let manifest = source.join("Cargo.toml");
+    let today = workspace::read(&workspace::root().join("Cargo.toml"))?;
+    workspace::write(&manifest, with_profiles(&workspace::read(&manifest)?, &today))
+}
+
+fn compile(commit: &str, source: &Path, target: &Path) -> Result<(), String> {
+    let mut cargo = workspace::cargo(&["build", "--locked", "--bin", "quoin", "--profile", PROFILE]);
+    // A dependency is only reused if it has the same features as in the full test run. There are no examples, but
+    // asking for them adds the features that tests need.
+    cargo.args(["--workspace", "--examples", "--target-dir"]).arg(target).current_dir(source);
+    cargo.env("QUOIN_COMMIT", commit).env_remove("CARGO_BUILD_TARGET");
+    workspace::output(&mut workspace::when_idle(&cargo))?;
+    let dir = dir_of(commit);
+    workspace::empty_dir(&dir)?;
+    fs::rename(target.join(PROFILE).join("quoin"), dir.join("quoin")).map_err(at(&dir))
 }
 
 /// Most of the work is in dependencies that this version has too. With today's profiles and a copy of what has been
 /// built, cargo builds them only once. Sharing the directory itself would lock out the tests that run meanwhile.
-fn reuse_dependencies(source: &Path) -> Result<(), String> {
-    let manifest = source.join("Cargo.toml");
-    let today = workspace::read(&workspace::root().join("Cargo.toml"))?;
-    workspace::write(&manifest, with_profiles(&workspace::read(&manifest)?, &today))?;
-    let (built, copy) = (workspace::target().join(PROFILE), source.join("target").join(PROFILE));
+fn reuse_dependencies(target: &Path) -> Result<(), String> {
+    let (built, copy) = (workspace::target().join(PROFILE), target.join(PROFILE));
     let Ok(entries) = fs::read_dir(built.join("deps")) else { return Ok(()) };
     // Programs and our own libraries are most of the bytes, and of no use there.
     let is_dependency = |name: &str| name.starts_with("lib") && !name.starts_with("libquoin");
@@ -69,9 +84,12 @@ fn reuse_dependencies(source: &Path) -> Result<(), String> {
 }
 
 /// A manifest with the profiles of another, which are its last part. Optimizing our own crates would only cost time.
+/// The same goes for `raft`, which is built again because it depends on our shims.
 fn with_profiles(manifest: &str, other: &str) -> String {
     let profiles = other.find(PROFILES).map_or("", |start| &other[start..]);
-    let profiles = profiles.split_inclusive('\n').filter(|line| !line.starts_with("quoin-"));
+    let profiles = profiles
+        .split_inclusive('\n')
+        .filter(|line| !line.starts_with("quoin") && !line.starts_with("raft."));
     manifest.split(PROFILES).take(1).chain(profiles).collect()
 }
 
