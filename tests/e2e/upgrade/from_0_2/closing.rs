@@ -1,10 +1,10 @@
-//! A cluster of the last release is upgraded and closed, loses a gateway, and gets a new CA, all while clients write.
+//! A cluster of 0.2.0 is upgraded and closed, loses a gateway, and gets a new CA, all while clients write.
 
 use crate::PATIENCE;
 use crate::identity::*;
 use quoin_e2e::record::{Clients, Plan, Record};
 use quoin_e2e::roles::Version;
-use quoin_e2e::{Nbd, Roles};
+use quoin_e2e::{Cluster, Nbd, Roles};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -48,8 +48,8 @@ fn finish(clients: Clients) {
 }
 
 #[test]
-fn a_released_cluster_is_closed_and_gets_a_new_ca_while_clients_write() {
-    let mut roles = Roles::start_released_on_network();
+fn a_cluster_is_closed_and_gets_a_new_ca_while_clients_write() {
+    let mut roles = super::start_on_network();
     let gateway = roles.start_gateway("gateway-1");
     command(&roles, "volume create db --size 16MiB").ok();
     let record = Record::default();
