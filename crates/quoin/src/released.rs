@@ -4,11 +4,12 @@ use crate::cli::{Cli, Command};
 use crate::command::{attach, csi};
 use crate::failure::Failure;
 use crate::options::Settings;
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 
 const COMMAND_LINE: &str = include_str!("../../../tests/data/released/command-line.txt");
+const VARIABLES: &str = include_str!("../../../tests/data/released/variables.txt");
 const SETTINGS: &str = include_str!("../../../tests/data/released/settings.txt");
 
 /// The words of each line of a list, without its comments.
@@ -17,12 +18,17 @@ fn lines(list: &str) -> impl Iterator<Item = Vec<&str>> {
     lines.map(|line| line.split(' ').collect())
 }
 
-/// Whether a command has an option that this variable sets.
-fn reads(words: &[&str], variable: &str) -> bool {
+/// The whole command line. Building it takes much longer than parsing a line, so each test does it once.
+fn built() -> clap::Command {
     let mut cli = Cli::command();
     // Only this gives the subcommands the global options of their parents.
     cli.build();
-    let mut command = &cli;
+    cli
+}
+
+/// Whether a command has an option that this variable sets.
+fn reads(cli: &clap::Command, words: &[&str], variable: &str) -> bool {
+    let mut command = cli;
     for word in words {
         command = command.find_subcommand(word).unwrap_or(command);
     }
@@ -31,14 +37,17 @@ fn reads(words: &[&str], variable: &str) -> bool {
 
 #[test]
 fn the_command_line_of_released_versions_is_accepted() {
-    let mut refused = Vec::new();
-    for line in lines(COMMAND_LINE) {
+    let (mut cli, mut refused) = (built(), Vec::new());
+    for line in lines(COMMAND_LINE).chain(lines(VARIABLES)) {
         let program = line.iter().position(|word| *word == "quoin").expect("each line runs quoin");
         let (variables, words) = line.split_at(program);
         let names = variables.iter().filter_map(|variable| variable.split('=').next());
-        refused.extend(names.filter(|name| !reads(words, name)).map(|name| format!("{name} of {words:?}")));
+        refused.extend(
+            names.filter(|name| !reads(&cli, words, name)).map(|name| format!("{name} of {words:?}")),
+        );
+        let matches = cli.try_get_matches_from_mut(words.iter().copied());
         // Help and versions come as errors, too, but not for stderr.
-        if let Err(error) = Cli::try_parse_from(words.iter().copied())
+        if let Err(error) = matches.and_then(|matches| Cli::from_arg_matches(&matches))
             && error.use_stderr()
         {
             refused.push(error.to_string());
@@ -62,6 +71,7 @@ fn usual(role: &str) -> &'static [(&'static str, &'static str)] {
             ("tls_key", "/k"),
             ("tls_client_ca", "/a"),
         ],
+        "mover" => &[("name", "m"), ("managers", "a:1")],
         "attach-daemon" => &[],
         "csi/controller" => &[("endpoint", "/s"), ("managers", "a:1")],
         "csi/node" => &[("endpoint", "/s"), ("name", "n"), ("managers", "a:1")],
@@ -71,14 +81,15 @@ fn usual(role: &str) -> &'static [(&'static str, &'static str)] {
 }
 
 /// Reads a role's settings as the program does when it starts.
-fn resolve(words: &[&str]) -> Result<(), Failure> {
-    let matches = Cli::command().try_get_matches_from(words)?;
+fn resolve(cli: &mut clap::Command, words: &[&str]) -> Result<(), Failure> {
+    let matches = cli.try_get_matches_from_mut(words)?;
     let (_, of_role) = matches.subcommand().expect("a role is a subcommand");
     let of_role = of_role.subcommand().map_or(of_role, |(_, of_part)| of_part);
     match Cli::from_arg_matches(&matches)?.command {
         Command::ClusterManager(args) => args.load(of_role)?.resolve().map(drop),
         Command::StorageNode(args) => args.load(of_role)?.resolve().map(drop),
         Command::Gateway(args) => args.role.load(of_role)?.resolve().map(drop),
+        Command::Mover(args) => args.load(of_role)?.resolve().map(drop),
         Command::Attach(attach::Command::AttachDaemon(args)) => args.role.load(of_role)?.resolve().map(drop),
         Command::Csi(csi::Command::Controller(args)) => args.load(of_role)?.resolve().map(drop),
         Command::Csi(csi::Command::Node(args)) => args.load(of_role)?.resolve().map(drop),
@@ -94,7 +105,7 @@ fn the_settings_of_released_versions_are_accepted_as_key_flag_and_variable() {
     let file = path.to_str().unwrap();
     let write =
         |settings: &BTreeMap<&str, &str>| std::fs::write(&path, toml::to_string(settings).unwrap()).unwrap();
-    let mut refused = Vec::new();
+    let (mut cli, mut refused) = (built(), Vec::new());
     for line in lines(SETTINGS) {
         let [role, key, flag, variable, value] = line[..] else { panic!("five words are needed: {line:?}") };
         let mut settings: BTreeMap<&str, &str> = usual(role).iter().copied().collect();
@@ -106,17 +117,32 @@ fn the_settings_of_released_versions_are_accepted_as_key_flag_and_variable() {
         if key == "iscsi_advertise" {
             settings.insert("listen", "iscsi://0.0.0.0");
         }
+        if key == "join" || key == "join_ca" {
+            settings.insert("identity", "/i");
+        }
+        if role == "attach-daemon" && key == "shutdown_wait" {
+            settings.insert("dead_timeout", "10m");
+        }
+        if key == "join_ca" {
+            settings.insert("join", "/j");
+        }
         let command: Vec<&str> =
             ["quoin"].into_iter().chain(role.split('/')).chain(["--config", file]).collect();
         write(&settings);
-        let with_flag = resolve(&[&command[..], &[flag, value]].concat());
+        let with_flag = resolve(&mut cli, &[&command[..], &[flag, value]].concat());
         settings.insert(key, value);
         write(&settings);
-        let with_key = resolve(&command);
+        let with_key = resolve(&mut cli, &command);
         refused.extend([with_flag, with_key].into_iter().filter_map(Result::err).map(|error| error.message));
-        if !reads(&command, variable) {
+        if !reads(&cli, &command, variable) {
             refused.push(format!("{variable} of {role}"));
         }
     }
     assert!(refused.is_empty(), "{}", refused.join("\n"));
+}
+
+#[test]
+fn the_repositories_of_released_versions_are_accepted() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/released/repositories.toml");
+    assert_eq!(quoin_backup_shell::Settings::load(std::path::Path::new(path)).unwrap().len(), 3);
 }

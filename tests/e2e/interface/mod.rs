@@ -1,10 +1,14 @@
 //! Scripts and monitoring that were written for released versions still find everything: JSON, the admin ports, and
 //! text without colours.
 
+mod v0_3;
+
 use crate::PATIENCE;
 use quoin_e2e::command::binary;
 use quoin_e2e::released::{self, Json};
-use quoin_e2e::{Dev, http, program, quoin, run};
+use quoin_e2e::{Cluster, Dev, Ran, console, http, program, quoin, run, until};
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs;
 
 /// Commands and their arguments, in an order in which all of them succeed.
@@ -54,15 +58,21 @@ const OPERATIONS: &[(&str, &str)] = &[
 #[test]
 fn everything_that_released_versions_print_and_serve_is_there() {
     let dev = Dev::start(&["--nodes", "4", "--size", "64MiB", "--output", "json"]);
+    dev.restart_with("gateway-1", "metrics_per_volume", Some("true"));
     // While a client is connected, the volume has an attachment.
-    let client = dev.nbd();
+    let client = until("the gateway", PATIENCE, || dev.try_nbd("vol1").map_err(|error| error.to_string()));
     let mut json = Json::read("json.txt");
     check_commands(&dev, &mut json);
+    let limited = v0_3::build_up(&dev, &mut json);
     check_admin_ports(&dev);
+    drop(limited);
+    v0_3::wind_down(&dev, &mut json);
     check_colours(&dev);
     check_dev(&dev, &mut json);
     check_disk(&dev, &mut json);
-    drop((client, dev));
+    drop(client);
+    v0_3::check_losses(&dev, &mut json);
+    drop(dev);
     check_operations(&mut json);
     json.finish();
 }
@@ -71,7 +81,7 @@ fn everything_that_released_versions_print_and_serve_is_there() {
 fn check_operations(json: &mut Json) {
     let mut dev = Dev::start_with("b35ac35/stopped.tar.zst", &["--size", "256MiB"]);
     let third = dev.managers().rsplit(',').next().unwrap().to_owned();
-    OPERATIONS.iter().for_each(|(command, arguments)| check(&dev, json, command, arguments));
+    check_all(&dev, json, OPERATIONS);
     dev.control("stop", "storage-node-3").ok();
     check(&dev, json, "node remove", "node-3 --yes");
     check(&dev, json, "manager add", &format!("3={third}"));
@@ -86,14 +96,36 @@ fn check_operations(json: &mut Json) {
     check(&dev, json, "manager rebuild", &format!("{dir}/1 {dir}/2 {dir}/4 --data-dir {dir}/new --id 1"));
 }
 
+/// The arguments for a line, in which `DIR` stands for the cluster's directory, and `GATEWAY` for its NBD address.
+fn words(dev: &Dev, line: &str) -> Vec<String> {
+    let expand = |word: &str| match word.strip_prefix("DIR/") {
+        Some(path) => dev.dir().join(path).display().to_string(),
+        None if word == "GATEWAY" => dev.nbd_address().to_string(),
+        None => word.to_owned(),
+    };
+    line.split_whitespace().chain(["--output", "json"]).map(expand).collect()
+}
+
 #[track_caller]
-fn check(dev: &Dev, json: &mut Json, command: &str, arguments: &str) {
-    let words: Vec<&str> = command.split(' ').chain(arguments.split_whitespace()).collect();
-    json.check(command, &dev.json(&words));
+fn attempt(dev: &Dev, line: &str) -> Ran {
+    dev.quoin(&words(dev, line).iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+#[track_caller]
+fn check(dev: &Dev, json: &mut Json, command: &str, arguments: &str) -> Value {
+    let output = attempt(dev, &format!("{command} {arguments}")).ok().json();
+    json.check(command, &output);
+    output
+}
+
+fn check_all(dev: &Dev, json: &mut Json, commands: &[(&str, &str)]) {
+    for (command, arguments) in commands {
+        check(dev, json, command, arguments);
+    }
 }
 
 fn check_commands(dev: &Dev, json: &mut Json) {
-    COMMANDS.iter().for_each(|(command, arguments)| check(dev, json, command, arguments));
+    check_all(dev, json, &COMMANDS);
     let pair = dev.json(&["volume", "show", "pair"]);
     let holder = pair["segments"][0]["replicas"][0]["node"].to_string();
     json.check("node show", &dev.json(&["node", "show", &holder]));
@@ -101,27 +133,36 @@ fn check_commands(dev: &Dev, json: &mut Json) {
 }
 
 fn check_admin_ports(dev: &Dev) {
-    let mut missing = Vec::new();
-    for line in released::lines("admin-ports.txt") {
-        let mut words = line.split(' ');
-        let (role, path) = (words.next().expect("a role"), words.next().expect("a path"));
-        let (code, text) = http::get(dev.admin(&format!("{role}-1")), path).unwrap();
-        let has = |metric| {
-            text.lines().any(|line| line.rsplit_once(' ').is_some_and(|(name, _)| fits(metric, name)))
-        };
-        if code != 200 || !words.all(has) {
-            missing.push(line);
+    let lines = released::lines("admin-ports.txt");
+    let ready = printed_event(dev, "ready");
+    let address = |role: &str| match role {
+        "console" => console::address_in(ready["console"].as_str().expect("a link")),
+        _ => dev.admin(&format!("{role}-1")),
+    };
+    // Some metrics only appear with the next heartbeat.
+    until("all paths and metrics to be served", PATIENCE, || {
+        let (mut answers, mut missing) = (BTreeMap::new(), Vec::new());
+        for line in &lines {
+            let mut words = line.split(' ');
+            let (role, path) = (words.next().expect("a role"), words.next().expect("a path"));
+            let (code, text) =
+                &*answers.entry((role, path)).or_insert_with(|| http::get(address(role), path).unwrap());
+            let has = |metric: &str| {
+                text.lines().any(|line| line.rsplit_once(' ').is_some_and(|(name, _)| fits(metric, name)))
+            };
+            if *code != 200 || !words.all(has) {
+                missing.push(line);
+            }
         }
-    }
-    assert!(missing.is_empty(), "{missing:#?}");
+        if missing.is_empty() { Ok(()) } else { Err(format!("{missing:#?}")) }
+    });
 }
 
 /// Whether a metric with its labels is the one in the list, where `*` stands for any value.
 fn fits(listed: &str, metric: &str) -> bool {
-    match listed.split_once('*') {
-        Some((beginning, end)) => metric.starts_with(beginning) && metric.ends_with(end),
-        None => metric == listed,
-    }
+    let mut parts = metric.split('"');
+    listed.split('"').all(|wanted| parts.next().is_some_and(|part| wanted == "*" || wanted == part))
+        && parts.next().is_none()
 }
 
 /// On a terminal, which `script` provides, text is coloured unless `NO_COLOR` is set.
@@ -129,18 +170,24 @@ fn check_colours(dev: &Dev) {
     let line = format!("'{}' status --manager {}", binary().display(), dev.managers());
     let is_coloured = |no_color: &str| {
         let mut terminal = program("script", &["-qec", &line, "/dev/null"]);
+        terminal.envs(dev.identity().map(|file| ("QUOIN_IDENTITY", file)));
         run(terminal.env("NO_COLOR", no_color), PATIENCE).ok().stdout.contains('\u{1b}')
     };
     assert!(is_coloured("") && !is_coloured("1"));
 }
 
+/// The first line of this kind that `quoin dev` has printed.
+fn printed_event(dev: &Dev, event: &str) -> Value {
+    let output = dev.output();
+    let mut events = output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    events.find(|line| line["event"] == event).expect("an event")
+}
+
 fn check_dev(dev: &Dev, json: &mut Json) {
     let state = fs::read_to_string(dev.dir().join("cluster.json")).unwrap();
     json.check("cluster.json", &serde_json::from_str(&state).unwrap());
-    let output = dev.output();
     for event in ["progress", "ready"] {
-        let mut events = output.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
-        json.check(&format!("dev {event}"), &events.find(|line| line["event"] == event).expect("an event"));
+        json.check(&format!("dev {event}"), &printed_event(dev, event));
     }
     let dir = dev.dir().display().to_string();
     for action in ["kill", "start", "stop"] {
