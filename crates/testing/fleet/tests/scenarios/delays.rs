@@ -33,6 +33,10 @@ fn limit(fleet: &Fleet) -> v1::LimitVolumeRequest {
     v1::LimitVolumeRequest { volume: db(fleet), change: Some(change) }
 }
 
+fn publish(fleet: &Fleet) -> Request {
+    v1::PublishVolumeRequest { volume: db(fleet), gateway: "gateway-2".into(), ..Default::default() }.into()
+}
+
 fn delete(force: bool) -> Request {
     v1::DeleteVolumeRequest { name: "db".into(), force, ..Default::default() }.into()
 }
@@ -56,10 +60,7 @@ fn a_gateway_knows_that_it_has_lost_a_volume_when_the_command_ends() {
         |_| delete(true),
         |_| delete(false),
         |_| v1::RollBackRequest { to: vec![at("db@monday")], ..Default::default() }.into(),
-        |fleet| {
-            v1::PublishVolumeRequest { volume: db(fleet), gateway: "gateway-2".into(), ..Default::default() }
-                .into()
-        },
+        publish,
     ];
     for command in commands {
         let mut fleet = in_use();
@@ -133,4 +134,19 @@ fn the_clients_of_an_older_gateway_count_until_it_reports_none() {
     assert_eq!(fleet.ask(&delete(false)).unwrap_err().code, "volume_in_use");
     fleet.gateways[0].is_idle = true;
     fleet.ask(&delete(false)).unwrap();
+}
+
+#[test]
+fn a_volume_can_go_to_another_gateway_right_after_its_client_has_left() {
+    let commands: [fn(&Fleet) -> Request; 2] =
+        [publish, |fleet| v1::HandOverRequest { volume: db(fleet), gateway: "gateway-2".into() }.into()];
+    for command in commands {
+        let mut fleet = in_use();
+        fleet.gateways[0].heartbeat_delay = SECOND / 2;
+        fleet.gateways[1].serve_iscsi("192.0.2.2:3260");
+        fleet.run(2 * SECOND);
+        assert_eq!(fleet.ask(&command(&fleet)).unwrap_err().code, "volume_in_use");
+        fleet.gateways[0].is_idle = true;
+        fleet.ask(&command(&fleet)).unwrap();
+    }
 }

@@ -1,7 +1,7 @@
 //! What iSCSI needs of the managers: where initiators are sent, planned moves, and persistent reservations.
 
 use super::encryption::check_has_keys;
-use super::lookup::{changed_volume, referred_to, show, until_unused};
+use super::lookup::{changed_volume, referred_to, show, until_certain, until_unused};
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::live::{InUse, Presence};
 use crate::view::millis;
@@ -110,9 +110,11 @@ fn plan_hand_over(request: &v1::HandOverRequest, cx: &mut Context<'_>) -> Next<v
     let usage = cx.live.attachment_report(volume).and_then(|report| report.iscsi.as_deref());
     match cx.live.in_use(volume, Some(&gateway)) {
         Some(InUse::NotKnownYet { .. }) => Ok(Step::Wait(Until::Decidable)),
-        Some(InUse::Clients { gateway, clients }) if usage.is_none_or(|iscsi| iscsi.clients < clients) => {
+        Some(ref in_use @ InUse::Clients { ref gateway, clients })
+            if usage.is_none_or(|iscsi| iscsi.clients < clients) =>
+        {
             let message = format!("volume `{}` has NBD clients on gateway {gateway}", volume.name);
-            Err(Refused::precondition(
+            until_certain(volume, in_use, cx).ok_or(Refused::precondition(
                 "volume_in_use",
                 message,
                 "disconnect them first: only iSCSI initiators can follow it",

@@ -5,7 +5,7 @@ use crate::live::InUse;
 use crate::view::cluster_id;
 use quoin_api::v1;
 use quoin_cluster::commands::Detach;
-use quoin_cluster::{Node, Outcome, Refusal, Snapshot, State, Volume};
+use quoin_cluster::{ClusterTime, Node, Outcome, Refusal, Snapshot, State, Volume};
 use quoin_types::{InstanceId, NodeId, SnapshotId, VolumeId};
 
 /// The volume that a request refers to, unless it is deleted or belongs to another cluster.
@@ -98,19 +98,29 @@ pub(super) fn until_unused<R>(
     hint: &str,
     cx: &mut Context<'_>,
 ) -> Result<Option<Step<R>>, Refused> {
-    let since = if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.live.now() };
-    let Some(in_use) = cx.live.may_be_in_use(volume, since) else { return Ok(None) };
-    let is_settled = match &in_use {
+    let Some(in_use) = cx.live.may_be_in_use(volume, waits_since(cx)) else { return Ok(None) };
+    until_certain(volume, &in_use, cx).map(Some).ok_or_else(|| volume_in_use(&volume.name, &in_use, hint))
+}
+
+/// Lets a request wait for a newer report before it is refused because the volume is in use; `None` if it is time to
+/// refuse.
+pub(super) fn until_certain<R>(volume: &Volume, in_use: &InUse, cx: &mut Context<'_>) -> Option<Step<R>> {
+    let since = waits_since(cx);
+    let is_certain = match in_use {
         InUse::NotKnownYet { .. } => false,
         // In a script, clients leave just before the request. A report that was on its way then still has them.
         InUse::Clients { .. } => cx.live.is_report_newer(volume, since) == Some(true),
         InUse::Silent { .. } => true,
     };
-    if !is_settled && cx.has_time_for(TIME_TO_ANSWER) {
-        cx.live.want_report(volume, since);
-        return Ok(Some(Step::Wait(Until::Reported(since))));
+    if is_certain || !cx.has_time_for(TIME_TO_ANSWER) {
+        return None;
     }
-    Err(volume_in_use(&volume.name, &in_use, hint))
+    cx.live.want_report(volume, since);
+    Some(Step::Wait(Until::Reported(since)))
+}
+
+fn waits_since(cx: &Context<'_>) -> ClusterTime {
+    if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.live.now() }
 }
 
 /// Like [`until_unused`], but also ends an idle attachment, and waits until its gateway has noticed: a gateway opens an

@@ -1,6 +1,6 @@
 //! Requests to publish a volume to one gateway, and to fence that gateway (rules P1 to P3).
 
-use super::lookup::{changed_volume, id_of, referred_to, volume_in_use};
+use super::lookup::{changed_volume, id_of, referred_to, until_certain, volume_in_use};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::live::{InUse, Presence};
 use quoin_api::v1;
@@ -23,7 +23,7 @@ pub(crate) fn publish(request: &v1::PublishVolumeRequest, cx: &mut Context<'_>) 
     cx.change(|cx| plan_publication(request, cx), changed_volume)
 }
 
-fn plan_publication(request: &v1::PublishVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+fn plan_publication(request: &v1::PublishVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let (volume, gateway) =
         (referred_to(cx.state, request.volume.as_ref())?, GatewayId(request.gateway.clone()));
     if volume.access.fencing().is_some() && cx.has_time_for(TIME_TO_ANSWER) {
@@ -40,7 +40,10 @@ fn plan_publication(request: &v1::PublishVolumeRequest, cx: &Context<'_>) -> Nex
     let may_stay = Some(&gateway).filter(|_| !request.read_only);
     match cx.live.in_use(volume, may_stay).filter(|_| volume.access == Access::Open) {
         Some(InUse::NotKnownYet { .. }) => return Ok(Step::Wait(Until::Decidable)),
-        Some(in_use) => return Err(volume_in_use(&volume.name, &in_use, "disconnect its clients first")),
+        Some(in_use) => {
+            let refused = volume_in_use(&volume.name, &in_use, "disconnect its clients first");
+            return until_certain(volume, &in_use, cx).ok_or(refused);
+        }
         None => {}
     }
     let v1::PublishVolumeRequest { read_only, sets_content, volumes_max, .. } = *request;
