@@ -3,7 +3,6 @@
 use crate::report::Report;
 use crate::site::{GIB, MIB, Site, filled, filled_by};
 use benches::clients::{Action, Clients, Order, Target};
-use quoin_e2e::Cluster;
 
 pub(crate) struct Workload {
     pub(crate) name: &'static str,

@@ -6,7 +6,6 @@ use crate::{Options, SIZE, fio};
 use benches::usage::come_to_rest;
 use benches::{owned, print_table};
 use quoin_e2e::command::binary;
-use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::{Cluster, Dev, keys};
 
 const VOLUME: &str = "encrypted";

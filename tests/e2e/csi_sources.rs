@@ -136,7 +136,7 @@ fn a_read_only_claim_keeps_its_snapshot_and_takes_no_volume() {
 
 #[test]
 fn backup_programs_learn_what_has_data_and_what_has_changed() {
-    let (mut roles, plugin, _, id, mut live) = with_volume();
+    let (roles, plugin, _, id, mut live) = with_volume();
     let other = plugin.create("other", SIZE, &block()).unwrap();
     let [sunday, empty] =
         [(&id, "sunday"), (&other, "empty")].map(|(id, name)| plugin.snapshot(id, name).unwrap());

@@ -1,7 +1,6 @@
 //! What the commands for clones and rollbacks say and refuse. `sources` checks the data through crashes and moves.
 
-use crate::PATIENCE;
-use quoin_e2e::{Cluster, Dev, Ran, until};
+use quoin_e2e::{Cluster, Dev, Ran};
 
 fn quoin(dev: &Dev, command: &str) -> Ran {
     dev.quoin(&command.split(' ').collect::<Vec<_>>())

@@ -1,4 +1,6 @@
 //! Names and addresses that are configured twice: nothing is lost, and the second process is told who uses them.
+//!
+//! The clusters are open, because a secure one refuses such a process earlier, when it joins.
 
 use crate::PATIENCE;
 use quoin_e2e::nbd::NbdError;
@@ -14,7 +16,7 @@ fn copied(listen: std::net::SocketAddr) -> String {
 
 #[test]
 fn a_second_gateway_with_the_same_name_gets_no_volume_until_the_first_is_gone() {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().open().start();
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
     let first = roles.start_gateway("host-1");
     let mut client = Nbd::open(first, "v").unwrap();
@@ -57,7 +59,7 @@ fn a_second_gateway_with_the_same_name_gets_no_volume_until_the_first_is_gone() 
 
 #[test]
 fn a_storage_node_with_the_name_or_address_of_another_is_refused_and_nothing_is_wiped() {
-    let mut roles = Roles::start();
+    let mut roles = Roles::setup().open().start();
     let nodes = roles.status()["nodes"].clone();
     let taken = nodes[0]["data_address"].as_str().expect("an address").to_owned();
     let name = nodes[0]["name"].as_str().expect("a name").to_owned();

@@ -54,7 +54,7 @@ pub(crate) fn start_all(roles: &mut Roles, nodes: &[&str]) {
     for (number, address) in (1..).zip(roles.managers.split(',')).skip(1) {
         roles.quoin(&["manager", "add", &format!("{number}={address}")]).ok();
     }
-    roles.until_ready();
+    MANAGERS.iter().chain(nodes).chain(&["gateway-1"]).for_each(|process| roles.until_process_ready(process));
 }
 
 /// Everything that operators have set.
@@ -149,7 +149,11 @@ fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_a
             .contains("doubtful")
     );
     rebuild(&roles, &NODES[..2], &["--yes", "--lost", "node-3"]).ok();
-    start_all(&mut roles, &NODES);
+    start_all(&mut roles, &NODES[..2]);
+    // Its key was lost with its disk.
+    roles.token("storage-node", "node-3");
+    roles.start_again("storage-node", "node-3");
+    roles.until_ready();
     let mut nbd = Nbd::open(address, "db").unwrap();
     let mut clone = Nbd::open(address, "clone").unwrap();
     let mut secret = Nbd::open(address, "secret").unwrap();

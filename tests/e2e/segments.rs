@@ -1,7 +1,6 @@
 //! A volume with several segments: requests may cross them, and space is used only for written data.
 
-use crate::PATIENCE;
-use quoin_e2e::{Cluster, Dev, pattern, until};
+use quoin_e2e::{Cluster, Dev, pattern};
 
 const SEGMENT: u64 = 16 << 30;
 

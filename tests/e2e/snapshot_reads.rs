@@ -55,6 +55,8 @@ fn another_gateway_serves_a_snapshot_while_its_volume_is_written_and_nodes_die()
     let load =
         Load::start(first, "team/db", Plan { clients: 2, blocks: 1024, reads_of_ten: 2, flush_every: 50 });
     load.until_more(200, PATIENCE);
+    assert_refused(second, "team/db@monday", "is not published to gateway gateway-b");
+    roles.quoin(&["snapshot", "hold", "team/db", "monday", "readers"]).ok();
     assert!(copy(&roles, second, "team/db@monday") == content);
     assert!(copy(&roles, first, "team/db@monday+ro") == content);
 

@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Background, Cluster, Dev, Nbd, program, quoin, run, until};
+use quoin_e2e::{Background, Cluster, Dev, Nbd, program, run, until};
 use serde_json::Value;
 use std::fs;
 use std::ops::Range;

@@ -78,6 +78,8 @@ pub trait Cluster {
         let mut flags = vec![format!("--managers={}", self.managers())];
         if self.identity().is_some() {
             let identity = self.beside(&format!("{name}.pem"));
+            // Like a new pod, it has nothing from the process before it.
+            let _ = fs::remove_file(&identity);
             flags.push(format!("--identity={}", identity.display()));
             flags.push(format!("--join={}", self.token(role, name).display()));
         }

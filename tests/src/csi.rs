@@ -1,11 +1,13 @@
 //! A CSI client, and a controller plugin for it.
 
-use crate::{Background, Cluster, quoin, until};
+use crate::roles::free_address;
+use crate::{Background, Cluster, http, quoin, until};
 use quoin_csi::v1::controller_client::ControllerClient;
 use quoin_csi::v1::snapshot_metadata_client::SnapshotMetadataClient;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
 use quoin_csi::v1::*;
+use std::process::Stdio;
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -71,11 +73,16 @@ impl Controller {
     /// Starts it with further `options`.
     pub fn start(cluster: &impl Cluster, options: &[&str]) -> Self {
         let uri = format!("unix://{}", cluster.beside("csi.sock").display());
-        let process = Background::start(
-            quoin(&["csi", "controller", "--endpoint", &uri])
-                .args(cluster.member_flags("controller", "csi"))
-                .args(options),
-        );
+        let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let admin = free_address();
+        let mut command =
+            quoin(&["csi", "controller", "--endpoint", &uri, "--admin-listen", &admin.to_string()]);
+        command.args(cluster.member_flags("controller", &name)).args(options);
+        let mut process = Background::start_with_stderr(&mut command, Stdio::inherit());
+        until("the controller to join", CALL_MAX, || {
+            assert!(process.is_running(), "the controller has ended");
+            http::ready(admin)
+        });
         Self { channel: connect(&uri), process }
     }
 

@@ -87,3 +87,14 @@ pub fn metric(address: SocketAddr, name: &str) -> Result<f64, String> {
     let value = body.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok());
     value.ok_or_else(|| format!("no metric {name} at http://{address}/metrics"))
 }
+
+/// Asks an admin port whether its process is ready.
+///
+/// # Errors
+/// Why it is not.
+pub fn ready(admin: SocketAddr) -> Result<(), String> {
+    match get(admin, "/readyz")? {
+        (200, _) => Ok(()),
+        (code, why) => Err(format!("{code} {why}")),
+    }
+}

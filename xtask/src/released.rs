@@ -27,7 +27,7 @@ fn dir_of(commit: &str) -> PathBuf {
     workspace::target().join("released").join(commit)
 }
 
-/// Provides the releases' programs. They are built once, on processors that have nothing else to do.
+/// Provides the releases' programs. They are built once.
 pub(crate) fn build() -> Result<(), String> {
     if COMMITS.iter().all(|commit| dir_of(commit).join("quoin").exists()) {
         return Ok(());
@@ -61,14 +61,14 @@ fn compile(commit: &str, source: &Path, target: &Path) -> Result<(), String> {
     // asking for them adds the features that tests need.
     cargo.args(["--workspace", "--examples", "--target-dir"]).arg(target).current_dir(source);
     cargo.env("QUOIN_COMMIT", commit).env_remove("CARGO_BUILD_TARGET");
-    workspace::output(&mut workspace::when_idle(&cargo))?;
+    workspace::run(&mut cargo)?;
     let dir = dir_of(commit);
     workspace::empty_dir(&dir)?;
     fs::rename(target.join(PROFILE).join("quoin"), dir.join("quoin")).map_err(at(&dir))
 }
 
 /// Most of the work is in dependencies that this version has too. With today's profiles and a copy of what has been
-/// built, cargo builds them only once. Sharing the directory itself would lock out the tests that run meanwhile.
+/// built, cargo builds them only once. In the directory itself, a release would replace this version's program.
 fn reuse_dependencies(target: &Path) -> Result<(), String> {
     let (built, copy) = (workspace::target().join(PROFILE), target.join(PROFILE));
     let Ok(entries) = fs::read_dir(built.join("deps")) else { return Ok(()) };
@@ -77,7 +77,7 @@ fn reuse_dependencies(target: &Path) -> Result<(), String> {
     let libraries = entries.flatten().filter(|entry| entry.file_name().to_str().is_some_and(is_dependency));
     let copy_into = |dir: &Path, paths: Vec<PathBuf>| {
         workspace::empty_dir(dir)?;
-        workspace::output(&mut workspace::when_idle(Command::new("cp").arg("--archive").args(paths).arg(dir)))
+        workspace::output(Command::new("cp").arg("--archive").args(paths).arg(dir))
     };
     copy_into(&copy, vec![built.join(".fingerprint"), built.join("build")])?;
     copy_into(&copy.join("deps"), libraries.map(|entry| entry.path()).collect()).map(drop)

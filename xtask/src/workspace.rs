@@ -89,22 +89,6 @@ pub(crate) fn with_clippy(command: &mut Command) -> &mut Command {
         .env_remove("CARGO_BUILD_TARGET")
 }
 
-/// The same command, on processors that have nothing else to do.
-pub(crate) fn when_idle(command: &Command) -> Command {
-    let mut idle = Command::new("chrt");
-    idle.args(["--idle", "0"]).arg(command.get_program()).args(command.get_args());
-    if let Some(dir) = command.get_current_dir() {
-        idle.current_dir(dir);
-    }
-    for (variable, value) in command.get_envs() {
-        match value {
-            Some(value) => idle.env(variable, value),
-            None => idle.env_remove(variable),
-        };
-    }
-    idle
-}
-
 /// Runs a command with its output shown. `Err` says how it failed.
 pub(crate) fn run(command: &mut Command) -> Result<(), String> {
     let program = Path::new(command.get_program()).display().to_string();

@@ -7,7 +7,7 @@ use crate::PATIENCE;
 use quoin_e2e::guest::{Guest, HOST, access};
 use quoin_e2e::manual::{example, shell};
 use quoin_e2e::processes::{self, Signal};
-use quoin_e2e::{Background, Cluster, Dev, Ran, keys, quoin, run, until};
+use quoin_e2e::{Background, Cluster, Dev, Ran, keys, run, until};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;

@@ -24,7 +24,6 @@ use quoin_backup_shell::{Job, Settings, random};
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Background, Cluster, Dev, Nbd, Ran, pattern, quoin, run, until};
 use quoin_reader_shell::Found;
-use quoin_rpc::Managers;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -5,7 +5,7 @@ use crate::identity::{command, command_as};
 use quoin_e2e::certificates::Authority;
 use quoin_e2e::console::{Session, use_link};
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Background, Browser, Roles, quoin, until};
+use quoin_e2e::{Background, Browser, Cluster, Roles, quoin, until};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 

@@ -43,7 +43,7 @@ fn a_person_logs_in_once_and_may_do_what_the_role_allows() {
         (Some("joined".into()), Some("revoked".into()))
     );
 
-    let logs = MANAGERS.map(|manager| roles.log(manager)).concat();
+    let logs = roles.log("manager-1");
     let has_line = |parts: [&str; 2]| logs.lines().any(|line| parts.iter().all(|part| line.contains(part)));
     assert!(has_line(["admin/alice", "CreateVolume"]) && has_line(["read-only/bob", "refused"]), "{logs}");
 }
@@ -60,7 +60,7 @@ fn a_token_that_does_not_work_says_why() {
 
     let mut foreign = Token::parse(text.as_bytes()).unwrap();
     let other = roles.new_ca("other.pem");
-    foreign.0.authorities = vec![quoin_identity::Authority::load(&other).unwrap().to_message().certificate];
+    foreign.0.authorities = vec![Authority::load(&other).unwrap().to_message().certificate];
     fs::write(&bad, foreign.to_text()).unwrap();
     assert_refused(log_in(&roles, &bad, "a.pem"), "another CA");
     assert_refused(command_as(&roles, &other, "status"), "another CA");

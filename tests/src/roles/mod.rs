@@ -321,15 +321,19 @@ impl Roles {
     /// Waits until `/readyz` of every process reports that it is ready.
     #[track_caller]
     pub fn until_ready(&mut self) {
-        for (name, process) in &mut self.processes {
-            until(&format!("{name} to be ready"), PATIENCE, || {
-                assert!(process.background.is_running(), "{name} ended");
-                match http::get(process.admin, "/readyz")? {
-                    (200, _) => Ok(()),
-                    (code, why) => Err(format!("{code} {why}")),
-                }
-            });
+        for (name, _) in self.admins() {
+            self.until_process_ready(&name);
         }
+    }
+
+    /// The same for one process.
+    #[track_caller]
+    pub fn until_process_ready(&mut self, name: &str) {
+        let process = self.processes.get_mut(name).unwrap_or_else(|| panic!("no process {name}"));
+        until(&format!("{name} to be ready"), PATIENCE, || {
+            assert!(process.background.is_running(), "{name} ended");
+            http::ready(process.admin)
+        });
     }
 
     /// The names and admin addresses of all processes.

@@ -6,7 +6,7 @@ use std::fmt;
 /// The tests that would belong to a group, but stay in the ordinary run, so that it has one of each kind.
 const KEPT: [&str; 2] = [
     "attach::a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained",
-    "console::screens::markup_stays_text_and_a_login_can_be_ended",
+    "console::screens::markup_stays_text_links_outlast_updates_and_a_login_can_be_ended",
 ];
 
 /// A slow group.

@@ -36,7 +36,6 @@ pub(super) const FOR_TESTS: &[Tool] = &[
     movable("systemd-analyze", "systemd"),
     movable("qemu-system-x86_64", "qemu-system-x86"),
     fixed("blkid", "util-linux"),
-    fixed("chrt", "util-linux"),
     fixed("mount", "mount"),
     fixed("ip", "iproute2"),
     movable("xz", "xz-utils"),
