@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Answer, Reply};
-use quoin_storage_node::node::{Denied, Node};
+use quoin_storage_node::node::{Denied, Node, PullId};
 use quoin_types::identity::Principal;
 use quoin_types::{BLOCK_BYTES, Epoch, Seq, SessionId};
 use quoin_wire::{Message, Open, Read, Speaker};
@@ -71,6 +71,12 @@ pub(super) fn check(
         Err(_) if may_be_late => Ok(None),
         Err(denied) => Err(format!("an honest session is refused: {denied}")),
     }
+}
+
+/// Whether a node would show a grant for a pull that does not name it.
+pub(super) fn leaves_out(node: &Node, pull: PullId) -> bool {
+    let Some(Message::Grant(signed)) = node.grant_for_pull(pull) else { return false };
+    v1::Grant::decode(signed).is_ok_and(|grant| !grant.nodes.contains(&node.identity().node.0))
 }
 
 /// Tries to use a grant for a later epoch, for another volume, and as a steward for reading.

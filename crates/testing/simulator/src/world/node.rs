@@ -70,6 +70,8 @@ enum Lane {
 struct PullConn {
     id: PullId,
     source: NodeId,
+    /// Whether its grant named the node when the pull was ordered.
+    was_granted: bool,
     ready: bool,
     heard: u64,
 }
@@ -615,6 +617,10 @@ impl World {
         pulls.find(|(_, pull)| pull.id == id).map(|(conn, _)| *conn)
     }
 
+    fn is_pull_granted(&self, index: usize, id: PullId) -> bool {
+        self.nodes[index].node.as_ref().is_some_and(|node| !grants::leaves_out(node, id))
+    }
+
     fn connect_peer(&mut self, index: usize, id: PullId, source: &Source) {
         let own = self.nodes[index].node.as_ref().map(|node| *node.identity());
         let peer = source.address.parse::<usize>().ok().filter(|peer| *peer < self.nodes.len());
@@ -622,7 +628,8 @@ impl World {
             return self.fail(format!("node {index} cannot pull from {}", source.address));
         };
         let conn = self.connect(Process::Node(index), Process::Node(peer));
-        let pull = PullConn { id, source: source.node, ready: false, heard: 0 };
+        let was_granted = self.is_pull_granted(index, id);
+        let pull = PullConn { id, source: source.node, was_granted, ready: false, heard: 0 };
         let volatile = &mut self.nodes[index].volatile;
         volatile.pulls.insert(conn, pull);
         volatile.inboxes.insert(conn, Inbox::default());
@@ -654,11 +661,14 @@ impl World {
         pull.heard += 1;
         let (id, heard, was_ready, source) = (pull.id, pull.heard, pull.ready, pull.source);
         pull.ready = true;
+        let was_granted = pull.was_granted;
         self.arm_pull_timeout(index, conn, PEER_SILENCE_MAX, heard);
         let mut messages = messages.into_iter();
         if !was_ready {
+            // The node was removed from the volume while it connected, so the peer is right to end the connection.
+            let is_removed = was_granted && !self.is_pull_granted(index, id);
             match messages.next() {
-                Some(Message::HelloReply(reply)) if reply.node == source => {
+                Some(Message::HelloReply(reply)) if reply.node == source && !is_removed => {
                     let grant = self.nodes[index].node.as_ref().and_then(|node| node.grant_for_pull(id));
                     grant.iter().for_each(|grant| self.send_on(conn, CALLER, frame(grant)));
                     self.node_event(index, |node, now| node.on_peer_connected(id, now));
