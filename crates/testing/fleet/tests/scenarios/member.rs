@@ -410,14 +410,23 @@ fn a_repeated_request_gets_its_first_answer_even_if_it_would_be_refused_by_now()
     let first = group.reply(delete.clone());
     group.create_volume();
     group.reply(attach("gw-a"));
-    let in_use = report("gw-a", vec![v1::AttachmentReport { volume: 2, ..clients(1, 1).remove(0) }]);
-    group.reply(in_use.clone());
+    let report_client = |group: &mut Group, reply| {
+        let in_use = vec![v1::AttachmentReport { volume: 2, ..clients(1, 1).remove(0) }];
+        let Request::GatewayHeartbeat(mut heartbeat) = report("gw-a", in_use) else { unreachable!() };
+        heartbeat.seen = Some(v1::Seen { view_revision: 0, reply });
+        let Reply::GatewayHeartbeat(reply) = group.reply(heartbeat.into()) else { unreachable!() };
+        reply
+    };
+    let earlier = report_client(&mut group, None);
     let ticket = group.ask(delete.clone()).expect_err("the leader waits for the gateway's next report");
     group.network.tick();
-    group.reply(in_use.clone());
+    let later = report_client(&mut group, earlier.stamp);
+    assert!(!earlier.report_again && later.report_again);
     (0..10).for_each(|_| group.network.tick());
     assert!(!group.network.answers.contains_key(&ticket), "that report may be older than the request");
-    group.reply(in_use);
+    report_client(&mut group, later.stamp.map(|stamp| v1::ReplyStamp { term: stamp.term - 1, ..stamp }));
+    assert!(!group.network.answers.contains_key(&ticket), "that is the time of another leader");
+    assert!(!report_client(&mut group, later.stamp).report_again);
     group.network.tick();
     assert!(matches!(group.network.answers.remove(&ticket), Some(Answer::Refused(_))));
     // The next request has the id of the first one.
