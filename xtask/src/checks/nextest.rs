@@ -32,9 +32,9 @@ fn try_run(select: impl Fn(&mut Command) -> &mut Command) -> Result<Outcome, Str
     }
     let mut tests = nextest(&["run"]);
     if std::env::var_os("NEXTEST_TEST_THREADS").is_none() {
-        // Many tests mostly wait, so it takes three to keep two processors busy.
+        // Many tests mostly wait, so it takes two to keep a processor busy.
         let processors = thread::available_parallelism().map_or(1, NonZero::get);
-        tests.env("NEXTEST_TEST_THREADS", (processors * 3).div_ceil(2).to_string());
+        tests.env("NEXTEST_TEST_THREADS", (2 * processors).to_string());
     }
     let status = workspace::run(&mut tests);
     if !report.exists() {
