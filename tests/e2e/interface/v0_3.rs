@@ -197,7 +197,7 @@ pub(super) fn check_losses(dev: &Dev, json: &mut Json) {
     check(dev, json, "backup cancel", &job["job"].to_string());
     dev.control("stop", "gateway-1").ok();
     check(dev, json, "volume detach", "vol1 --yes");
-    check_until(dev, json, "gateway forget", "gateway-1 --yes", &[]);
+    check(dev, json, "gateway forget", "gateway-1 --yes");
     check_until(dev, json, "volume salvage", "fragile --dry-run", &["/segments/0"]);
     check_until(dev, json, "status", "", &["/findings/0"]);
 }

@@ -97,3 +97,11 @@ fn a_gateway_has_time_to_find_a_new_leader_before_it_counts_as_gone() {
     fleet.gateways[0].life = Life::Running;
     assert_eq!(forget(&mut fleet, "gateway-1"), Err("gateway_online"));
 }
+
+#[test]
+fn a_gateway_that_has_stopped_is_not_online_although_it_has_just_attached_a_volume() {
+    let mut fleet = attached();
+    fleet.ask(&fleet.gateways[0].attach("volume-1")).unwrap();
+    fleet.gateways[0].stop(&mut fleet.managers);
+    assert_eq!(forget(&mut fleet, "gateway-1"), Ok(()));
+}

@@ -78,10 +78,13 @@ fn force_detach<'a, R>(
     cx: &Context<'_>,
 ) -> Next<R> {
     let volumes: Vec<&Volume> = volumes.into_iter().collect();
-    // A gateway that has just attached a volume is alive, even if its next report has not come yet.
-    if cx.live.gateway_presence(gateway) == Presence::Online
-        || volumes.iter().any(|volume| cx.live.is_attaching(volume, gateway))
-    {
+    // A gateway that has just attached a volume is alive, even if its next report has not come yet, unless it has
+    // said that it stops.
+    let is_alive = |volume: &&Volume| {
+        let has_ended = volume.attachment.as_ref().is_some_and(|at| cx.live.has_ended(gateway, at.instance));
+        cx.live.is_attaching(volume, gateway) && !has_ended
+    };
+    if cx.live.gateway_presence(gateway) == Presence::Online || volumes.iter().any(is_alive) {
         return Err(Refused::precondition("gateway_online", format!("gateway {gateway} is online"), hint));
     }
     if cx.live.is_leader_new() && !cx.live.gateways().contains_key(gateway) {
