@@ -230,6 +230,11 @@ pub(super) async fn expand(
         deadline.pause("storage nodes have not created all new copies yet").await?;
         volume = handle.get(&managers).await?;
     }
+    let grown = volume.revision;
+    while volume.gateway_behind(grown).is_some() && volume.silent_gateway().is_none() {
+        deadline.pause("the volume's gateway has not reported that it knows the new size").await?;
+        volume = handle.get(&managers).await?;
+    }
     Ok(ControllerExpandVolumeResponse {
         capacity_bytes: volume.size_bytes.cast_signed(),
         node_expansion_required: true,
