@@ -63,8 +63,12 @@ impl Live {
         wish.is_some_and(|(seen, after)| seen.reply_at <= after)
     }
 
-    /// The revision of the last view that a gateway has applied, if it has said so and has not stopped.
+    /// The revision of the last view that a gateway has applied, if it has said so and has not stopped. Zero while
+    /// a new leader waits for its first report.
     pub(crate) fn applied_revision(&self, gateway: &GatewayId) -> Option<u64> {
+        if self.gateway_presence(gateway) == Presence::Unknown {
+            return Some(0);
+        }
         Some(self.gateways.get(gateway).filter(|report| !report.left)?.seen?.view_revision)
     }
 
@@ -86,10 +90,7 @@ impl Live {
 
     /// Whether it is worth waiting for this. It is not if the gateway is silent, or too old to say what it has applied.
     pub(crate) fn is_pending(&self, AwaitedView { gateway, revision }: &AwaitedView) -> bool {
-        match self.gateway_presence(gateway) {
-            Presence::Online => self.applied_revision(gateway).is_some_and(|applied| applied < *revision),
-            Presence::Unknown => true,
-            Presence::Unreachable => false,
-        }
+        self.gateway_presence(gateway) != Presence::Unreachable
+            && self.applied_revision(gateway).is_some_and(|applied| applied < *revision)
     }
 }

@@ -99,6 +99,15 @@ fn a_gateway_that_reports_but_gets_no_views_is_shown_as_behind() {
 }
 
 #[test]
+fn a_gateway_that_a_new_leader_has_not_heard_from_is_shown_as_behind() {
+    let mut fleet = in_use();
+    fleet.gateways[0].life = Life::CutOff;
+    change_leader(&mut fleet);
+    let changed = fleet.call(limit(&fleet)).unwrap();
+    assert_eq!(changed.gateway_behind(changed.revision), Some("gateway-1"));
+}
+
+#[test]
 fn nobody_waits_for_a_gateway_that_is_silent_or_older() {
     for is_older in [false, true] {
         let mut fleet = in_use();
