@@ -260,14 +260,19 @@ impl BusyPoll {
     }
 
     async fn poll(&self) {
+        let mut seen = None;
         while self.pace.get().polling_pays() {
             let now = clock::now();
             if self.pace.get().has_waited_out(now, self.window) {
                 self.in_vain.inc();
                 return;
             }
-            (self.give_way)();
-            self.change(|pace| pace.yielded(now, clock::now()));
+            // After work, another task may still have to send its results.
+            let last = Some(self.pace.get().last);
+            if std::mem::replace(&mut seen, last) == last {
+                (self.give_way)();
+                self.change(|pace| pace.yielded(now, clock::now()));
+            }
             if self.pace.get().is_crowded() {
                 self.in_vain.inc();
                 return;

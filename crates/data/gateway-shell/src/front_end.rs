@@ -371,6 +371,8 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
+        // The answers of this turn may not have been sent yet.
+        self.link.flush();
         self.shell.clients.remove(self.id);
         if let Opened::Snapshot(of) = self.link.opened {
             self.shell.handle(|core, now| {

@@ -26,6 +26,7 @@ mod socket;
 mod stage_metrics;
 mod tickets;
 mod tls;
+mod unsent;
 mod volumes;
 
 pub use access_file::{AccessError, AccessFile, FileRules, NbdAccessFile, RulesFile};

@@ -5,6 +5,7 @@ use crate::clients::Clients;
 use crate::config::Config;
 use crate::freezers::Freezers;
 use crate::metrics::Metrics;
+use crate::unsent::{self, Unsent};
 use crate::{account, iscsi, keys, manager, node, snapshots};
 use quoin_disk::LockedFile;
 use quoin_gateway::access::Rules;
@@ -54,6 +55,7 @@ pub(super) struct Shell {
     pub(super) nodes: RefCell<HashMap<NodeId, node::NodeLink>>,
     pub(super) clients: Clients,
     pub(super) freezers: Freezers,
+    pub(super) unsent: Unsent,
     pub(super) iscsi: iscsi::Targets,
     pub(super) accounts: Rc<account::Accounts>,
     /// The connections to storage nodes. Large writes are received in their shared memory, so that nodes on this
@@ -117,6 +119,7 @@ impl Shell {
             nodes: RefCell::default(),
             clients: Clients::default(),
             freezers: Freezers::default(),
+            unsent: Unsent::default(),
             iscsi: iscsi::Targets::new(rules),
             accounts: account::Accounts::new(&config.limits),
             routes: Routes {
@@ -140,6 +143,7 @@ impl Shell {
             config,
         });
         tokio::task::spawn_local(tick(shell.clone()));
+        tokio::task::spawn_local(unsent::send(shell.clone()));
         let polling = shell.clone();
         tokio::task::spawn_local(async move { polling.busy_poll.run().await });
         shell
@@ -177,19 +181,17 @@ impl Shell {
     }
 
     fn carry_out(self: &Rc<Self>, outputs: Vec<Output>) {
-        let mut dirty_nodes = HashSet::default();
-        let mut dirty_clients = HashSet::default();
         for output in outputs {
             match output {
                 Output::Send(id, message) => {
                     if let Some(outbox) = self.nodes.borrow().get(&id).and_then(node::NodeLink::outbox) {
                         outbox.push(&message);
-                        dirty_nodes.insert(id);
+                        self.unsent.add_node(id, outbox);
                     }
                 }
                 Output::Reply(ticket, reply) => {
                     if let Some(client) = self.clients.answer(ticket, reply, &self.metrics) {
-                        dirty_clients.insert(client);
+                        self.unsent.add_client(client);
                     }
                 }
                 Output::Connect(id, address) => node::connect(self, id, address),
@@ -222,12 +224,6 @@ impl Shell {
                 }
             }
         }
-        for id in dirty_nodes {
-            if let Some(outbox) = self.nodes.borrow().get(&id).and_then(node::NodeLink::outbox) {
-                outbox.flush();
-            }
-        }
-        self.clients.flush(&dirty_clients);
     }
 
     /// Gives leases and attachments back. Unanswered requests stay unanswered, and their connections break when the
