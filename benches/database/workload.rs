@@ -57,10 +57,7 @@ impl Workload {
             self.measured.run(target, limits)
         });
         let per_second = latencies.len() as f64 / took.as_secs_f64();
-        let rate = match bytes {
-            MIB => format!("{:.0} MB/s", per_second * MIB as f64 / 1e6),
-            _ => format!("{per_second:.0}/s"),
-        };
+        let rate = benches::rate(per_second, bytes);
         let [median, tail] = [0.5, 0.999].map(|share| milliseconds(percentile(&latencies, share)));
         format!("{rate} ({} / {tail})", median.trim_end_matches(" ms"))
     }

@@ -17,7 +17,6 @@ const SLACK: Duration = Duration::from_secs(60);
 pub(crate) struct Turn {
     pub(crate) ios: f64,
     pub(crate) per_second: f64,
-    bytes_per_second: f64,
     /// The 50th, 99th and 99.9th percentile in microseconds. If each write is followed by a flush, those of the
     /// flushes.
     latencies_us: [f64; 3],
@@ -31,7 +30,6 @@ pub(crate) struct Turn {
 #[derive(Clone, Debug)]
 pub(crate) struct Measured {
     pub(crate) per_second: f64,
-    pub(crate) bytes_per_second: f64,
     pub(crate) latencies_us: [f64; 3],
     /// Without and with fio's own.
     pub(crate) cpu_us: (f64, f64),
@@ -49,7 +47,6 @@ impl Measured {
         let servers = per_io(|turn| turn.servers_cpu_seconds);
         Self {
             per_second: middle.per_second,
-            bytes_per_second: middle.bytes_per_second,
             latencies_us: middle.latencies_us,
             cpu_us: (servers, servers + per_io(|turn| turn.fio_cpu_seconds)),
             others_cores_max: turns.iter().map(|turn| turn.others_cores).fold(0.0, f64::max),
@@ -75,6 +72,7 @@ fn job(server: &Server, workload: &[String]) -> std::process::Command {
     ];
     match &server.target {
         Target::Nbd(uri) => arguments.extend(["--ioengine=nbd".into(), format!("--uri={uri}")]),
+        Target::Plain(path) => arguments.push(format!("--filename={}", path.display())),
         Target::Raw(path) => {
             arguments.extend([format!("--filename={}", path.display()), "--sync=dsync".into()]);
         }
@@ -88,7 +86,9 @@ fn job(server: &Server, workload: &[String]) -> std::process::Command {
 fn outstanding(server: &Server, count: u32) -> Vec<String> {
     match server.target {
         Target::Nbd(_) => vec![format!("--iodepth={count}")],
-        Target::Raw(_) => vec!["--ioengine=psync".into(), "--thread".into(), format!("--numjobs={count}")],
+        Target::Raw(_) | Target::Plain(_) => {
+            vec!["--ioengine=psync".into(), "--thread".into(), format!("--numjobs={count}")]
+        }
     }
 }
 
@@ -97,13 +97,13 @@ pub(crate) fn prefill(server: &Server) {
     let mut arguments = owned(&["--rw=write", "--bs=1M"]);
     arguments.extend(match server.target {
         Target::Nbd(_) => owned(&["--iodepth=8"]),
-        Target::Raw(_) => owned(&["--ioengine=psync"]),
+        Target::Raw(_) | Target::Plain(_) => owned(&["--ioengine=psync"]),
     });
     command::run(&mut job(server, &arguments), Duration::from_secs(300)).ok();
 }
 
 /// Runs a line for some seconds.
-pub(crate) fn run_for(server: &Server, workload: &Workload, seconds: u32) -> (Value, f64) {
+fn run_for(server: &Server, workload: &Workload, seconds: u32) -> (Value, f64) {
     let mut arguments = vec![
         format!("--rw={}", workload.pattern),
         format!("--bs={}", workload.block_bytes),
@@ -144,7 +144,6 @@ pub(crate) fn run(server: &Server, workload: &Workload, seconds: u32) -> Turn {
     Turn {
         ios: number(&all["total_ios"]),
         per_second: number(&all["iops"]),
-        bytes_per_second: number(&all["bw_bytes"]),
         latencies_us: ["50.000000", "99.000000", "99.900000"].map(latency),
         servers_cpu_seconds,
         fio_cpu_seconds,

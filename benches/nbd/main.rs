@@ -2,9 +2,11 @@
 //! In mode `write-through`, it also measures a raw file with `O_DSYNC`. `docs/internals/benchmarks.md` explains the
 //! lines.
 
+mod costs;
 mod counts;
 mod encryption;
 mod fio;
+mod idle;
 mod servers;
 mod snapshots;
 mod table;
@@ -19,10 +21,21 @@ use quoin_e2e::{Cluster, Dev};
 use servers::{Against, Server};
 use std::path::PathBuf;
 use table::Table;
-use workload::{Mode, ON_THE_DISK, WORKLOADS, Workload};
+use workload::{Mode, WORKLOADS, Workload};
 
 /// The size of every volume and file. All of it is written before anything is measured.
 const SIZE: &str = "1GiB";
+
+type Part = fn(&Options, &Dev);
+
+/// `snapshots` comes last, because it changes the volume that the others use.
+const PARTS: [(&str, Part); 5] = [
+    ("idle", |_, dev| idle::measure(dev)),
+    ("threads", threads::measure),
+    ("encryption", encryption::measure),
+    ("tls", encryption::measure_tls),
+    ("snapshots", snapshots::measure),
+];
 
 /// Compares a volume with a local file behind other NBD servers. Needs about 13 GiB in TMPDIR
 #[derive(Parser)]
@@ -36,6 +49,9 @@ struct Options {
     /// Compare with a cluster of this `quoin`, such as the last release, instead of with other servers
     #[arg(long, value_name = "PROGRAM")]
     beside: Option<PathBuf>,
+    /// A setting for the clusters of `--only costs`, such as gateway.busy_poll=0s
+    #[arg(long, value_name = "ROLE.SETTING=VALUE")]
+    set: Vec<costs::Setting>,
     #[command(flatten)]
     selection: Selection,
 }
@@ -45,25 +61,30 @@ fn main() -> Result<(), String> {
     let wanted: Vec<(Mode, &Workload)> = [Mode::Flush, Mode::WriteThrough]
         .into_iter()
         .flat_map(|mode| WORKLOADS.iter().map(move |workload| (mode, workload)))
-        .chain(
-            ON_THE_DISK.iter().filter(|_| options.beside.is_some()).map(|workload| (Mode::Flush, workload)),
-        )
         .filter(|(mode, workload)| options.selection.wants(&workload.line(*mode)))
         .collect();
-    let (counts, idle) = (options.selection.wants("counts"), options.selection.wants("idle"));
-    let (snapshots, encryption) =
-        (options.selection.wants("snapshots"), options.selection.wants("encryption"));
-    let (threads, tls) = (options.selection.wants("threads"), options.selection.wants("tls"));
-    if wanted.is_empty() && !counts && !idle && !snapshots && !encryption && !threads && !tls {
+    let costs: Vec<costs::Line> = costs::Line::all()
+        .into_iter()
+        .filter(|line| options.selection.wants(&format!("costs {}", line.title)))
+        .collect();
+    let parts: Vec<Part> =
+        PARTS.into_iter().filter(|(name, _)| options.selection.wants(name)).map(|(_, part)| part).collect();
+    let needs_data = !wanted.is_empty() || !parts.is_empty();
+    if costs.is_empty() && !needs_data {
         return Err(options.selection.no_match());
     }
     let load = load_average();
     let dev = Dev::start_with_defaults(&["--size", SIZE]);
     println!("machine: {}", usage::machine());
+    if !costs.is_empty() {
+        costs::measure(&options, &dev, &costs);
+    }
     let against =
         (!wanted.is_empty() && options.beside.is_none()).then(|| Against::start(&dev.beside("others")));
-    prepare(&dev, against.as_ref());
-    if let Some(program) = &options.beside {
+    if needs_data {
+        prepare(&dev, against.as_ref());
+    }
+    if let Some(program) = options.beside.as_ref().filter(|_| !wanted.is_empty()) {
         let other = dev.start_beside(program.clone(), &["--size", SIZE]);
         prepare(&other, None);
         versions::measure(&options, [&other, &dev], &wanted);
@@ -75,25 +96,8 @@ fn main() -> Result<(), String> {
         }
         table.print();
     }
-    if counts {
-        counts::by_role(&dev, options.seconds);
-    }
-    if idle {
-        come_to_rest(&dev.dir());
-        counts::idle(&dev);
-    }
-    // Before the plain volume gets its snapshots.
-    if threads {
-        threads::measure(&options, &dev);
-    }
-    if encryption {
-        encryption::measure(&options, &dev);
-    }
-    if tls {
-        encryption::measure_tls(&options, &dev);
-    }
-    if snapshots {
-        snapshots::measure(&options, &dev);
+    for part in parts {
+        part(&options, &dev);
     }
     println!("load average {load} before, {} after", load_average());
     Ok(())
@@ -129,21 +133,12 @@ fn measure(
     table.add(mode, workload, measured.collect());
 }
 
-/// A line of a table that compares servers with the first of them.
-fn compare(options: &Options, name: String, servers: &[&Server], workload: &Workload) -> Vec<String> {
-    let measured = in_turns(options, servers, workload);
-    let cells = measured.iter().map(|one| one.beside(&measured[0]));
-    [name].into_iter().chain(cells).collect()
-}
-
 /// Measures a workload on each server. They take turns, because the machine's speed changes.
 fn in_turns(options: &Options, servers: &[&Server], workload: &Workload) -> Vec<fio::Measured> {
     let mut turns: Vec<Vec<fio::Turn>> = servers.iter().map(|_| Vec::new()).collect();
     for _ in 0..options.rounds {
         for (server, turns) in servers.iter().zip(&mut turns) {
-            if workload.is_cold {
-                server.cool();
-            } else if workload.pattern.contains("read") || workload.pattern == "randrw" {
+            if workload.pattern.contains("read") || workload.pattern == "randrw" {
                 server.warm();
             }
             turns.push(fio::run(server, workload, options.seconds));

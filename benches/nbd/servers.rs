@@ -1,12 +1,15 @@
 //! What fio measures: Quoin's volumes, two servers that export a file, and a raw file.
 
-use crate::SIZE;
 use crate::workload::{Mode, Workload};
-use benches::usage::Usage;
+use crate::{SIZE, fio};
+use benches::usage::{Usage, come_to_rest};
 use benches::{Served, owned, page_cache};
-use quoin_e2e::Dev;
+use quoin_e2e::{Cluster, Dev};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+
+pub(crate) const GATEWAY: &str = "gateway-1";
+pub(crate) const NODES: [&str; 3] = ["storage-node-1", "storage-node-2", "storage-node-3"];
 
 /// How fio reaches it.
 #[derive(Debug)]
@@ -14,6 +17,8 @@ pub(crate) enum Target {
     Nbd(String),
     /// A file on this machine, written with `O_DSYNC`.
     Raw(PathBuf),
+    /// A file on this machine, with the page cache and its readahead.
+    Plain(PathBuf),
 }
 
 /// Something that fio measures.
@@ -55,6 +60,21 @@ impl Server {
         let file = image(dir, "raw O_DSYNC");
         let target = Target::Raw(file.clone());
         Self { name: "raw O_DSYNC", target, pids: Vec::new(), files: vec![file], _served: None }
+    }
+
+    /// A new file that is full of data.
+    pub(crate) fn plain(file: &Path) -> Self {
+        let target = Target::Plain(file.to_owned());
+        let plain = Self {
+            name: "plain file",
+            target,
+            pids: Vec::new(),
+            files: vec![file.to_owned()],
+            _served: None,
+        };
+        fio::prefill(&plain);
+        plain.write_back();
+        plain
     }
 
     pub(crate) fn warm(&self) {
@@ -106,6 +126,18 @@ impl Against {
             Mode::WriteThrough => vec![&self.nbdkit],
         }
     }
+}
+
+/// Makes the roles of a new cluster use TCP, as on separate machines, and writes all of its volume.
+pub(crate) fn fill_over_tcp(cluster: &Dev) {
+    for process in NODES.into_iter().chain([GATEWAY]) {
+        cluster.restart_with(process, "local_sockets", None);
+    }
+    // The health of its copies is only known once a client has attached the volume again.
+    fio::prefill(&Server::quoin(cluster, Mode::Flush));
+    cluster.nbd().flush().expect("a flush");
+    cluster.until_healthy();
+    come_to_rest(&cluster.dir());
 }
 
 fn image(dir: &Path, name: &str) -> PathBuf {

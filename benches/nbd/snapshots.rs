@@ -2,9 +2,9 @@
 
 use crate::servers::{Server, bytes};
 use crate::workload::{Mode, Workload};
-use crate::{Options, SIZE, compare};
+use crate::{Options, in_turns};
 use benches::usage::come_to_rest;
-use benches::{BLOCK, milliseconds, owned, percentile, print_table};
+use benches::{BLOCK, grouped, milliseconds, owned, percent, percentile, print_table};
 use quoin_e2e::clock::now;
 use quoin_e2e::{Cluster, Dev};
 use quoin_types::random::Random;
@@ -23,14 +23,25 @@ pub(crate) fn measure(options: &Options, dev: &Dev) {
     dev.quoin(&["volume", "create", "clone", "--from", &oldest]).ok();
     come_to_rest(&dev.dir());
     let servers = [volume, &oldest, "clone"].map(|export| Server::export(dev, export));
-    let heading = format!("oldest of {SNAPSHOTS} snapshots");
-    let mut table = vec![owned(&[&format!("reads of {SIZE}"), "volume", &heading, "its clone"])];
-    table.extend(
-        READS.map(|name| compare(options, name.to_owned(), &servers.each_ref(), Workload::named(name))),
-    );
+    let mut table = vec![owned(&["", "the volume", "its oldest snapshot", "the clone"])];
+    table.extend(READS.map(|name| compare(options, &servers.each_ref(), Workload::named(name))));
     println!();
     print_table(&table);
     create_large_volumes(dev);
+}
+
+fn compare(options: &Options, servers: &[&Server], workload: &Workload) -> Vec<String> {
+    let measured = in_turns(options, servers, workload);
+    let cells = measured.iter().enumerate().map(|(index, one)| {
+        let tail = milliseconds(Duration::from_secs_f64(one.latencies_us[1] / 1e6));
+        let cell = format!("{}/s ({tail})", grouped(one.per_second));
+        if index == 0 {
+            cell
+        } else {
+            format!("{cell}, {}", percent(one.per_second / measured[0].per_second))
+        }
+    });
+    [workload.title.to_owned()].into_iter().chain(cells).collect()
 }
 
 fn take_snapshots(dev: &Dev, volume: &str) {

@@ -2,7 +2,7 @@
 
 use crate::fio::Measured;
 use crate::workload::{Mode, Workload};
-use benches::print_table;
+use benches::{print_table, rate};
 
 const HEADING: [&str; 12] = [
     "mode",
@@ -35,7 +35,7 @@ impl Table {
         let reference = measured.get(1).map(|(_, reference)| reference.per_second);
         for (index, (name, measured)) in measured.into_iter().enumerate() {
             let mut line = [mode.name(), workload.name, name].map(str::to_owned).to_vec();
-            line.push(rate(workload, &measured));
+            line.push(rate(measured.per_second, workload.block_bytes.into()));
             line.extend(match reference.filter(|_| index == 0) {
                 Some(reference) => self.verdict(mode, workload, ours / reference, measured.cpu_us.0),
                 None => [String::new(), String::new(), String::new()],
@@ -72,13 +72,5 @@ impl Table {
              own threads among them, used at most {:.2} cores during a turn",
             self.missed, self.wanted, self.others_cores_max
         );
-    }
-}
-
-pub(crate) fn rate(workload: &Workload, measured: &Measured) -> String {
-    if workload.is_sequential() {
-        format!("{:.0} MB/s", measured.bytes_per_second / 1e6)
-    } else {
-        format!("{:.0}/s", measured.per_second)
     }
 }

@@ -1,17 +1,17 @@
 //! How a gateway spreads two busy volumes over its threads, and what that costs.
 
-use crate::servers::Server;
+use crate::counts::Threads;
+use crate::servers::{GATEWAY, Server};
 use crate::workload::{Mode, Workload};
 use crate::{Options, SIZE, fio};
 use benches::usage::come_to_rest;
 use benches::{owned, print_table};
 use quoin_e2e::clock::{now, until};
-use quoin_e2e::processes::{ThreadUsage, thread_usage};
+use quoin_e2e::processes::ThreadUsage;
 use quoin_e2e::{Cluster, Dev};
 use std::thread;
 use std::time::Duration;
 
-const GATEWAY: &str = "gateway-1";
 const SECOND_VOLUME: &str = "second";
 /// Each with the number of busy volumes.
 const LINES: [(&str, usize); 5] = [
@@ -72,13 +72,9 @@ pub(crate) fn measure(options: &Options, dev: &Dev) {
 
 /// What each of the gateway's threads uses during some work.
 fn used<T>(dev: &Dev, work: impl FnOnce() -> T) -> (T, Vec<ThreadUsage>) {
-    let pid = dev.pid(GATEWAY).expect("the gateway runs");
-    let (before, result) = (thread_usage(pid), work());
-    let since = |(id, after): (u32, ThreadUsage)| {
-        let before = before.get(&id).copied().unwrap_or_default();
-        ThreadUsage { cpu_ns: after.cpu_ns - before.cpu_ns, turns: after.turns - before.turns }
-    };
-    (result, thread_usage(pid).into_iter().map(since).collect())
+    let threads = Threads::watch(dev.pid_of(GATEWAY));
+    let result = work();
+    (result, threads.used())
 }
 
 fn turn(options: &Options, dev: &Dev, servers: &[Server], workload: &Workload, sums: &mut Sums) {

@@ -34,6 +34,8 @@ pub(crate) struct Target {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Workload {
     pub(crate) name: &'static str,
+    /// Its name in the manual.
+    pub(crate) title: &'static str,
     /// The value of fio's option `rw`.
     pub(crate) pattern: &'static str,
     pub(crate) block_bytes: u32,
@@ -57,11 +59,6 @@ impl Workload {
 
     pub(crate) fn target(&self, mode: Mode) -> Option<Target> {
         self.targets.iter().copied().find(|target| target.mode == mode)
-    }
-
-    /// Whether to show MB/s instead of I/Os per second.
-    pub(crate) fn is_sequential(&self) -> bool {
-        self.block_bytes > 65_536
     }
 
     /// The section of fio's report with the figures.
@@ -88,6 +85,7 @@ const fn through(ratio: f64) -> Target {
 
 const RANDOM: Workload = Workload {
     name: "",
+    title: "",
     pattern: "",
     block_bytes: 4096,
     outstanding: 1,
@@ -102,6 +100,7 @@ const SEQUENTIAL: Workload = Workload { block_bytes: 1 << 20, outstanding: 8, ..
 pub(crate) const WORKLOADS: [Workload; 9] = [
     Workload {
         name: "randwrite 4k x1",
+        title: "random writes of 4 KiB, one at a time",
         pattern: "randwrite",
         raw: true,
         targets: &[flush(0.30), through(0.33)],
@@ -109,6 +108,7 @@ pub(crate) const WORKLOADS: [Workload; 9] = [
     },
     Workload {
         name: "randwrite 4k x32",
+        title: "random writes of 4 KiB, 32 at once",
         pattern: "randwrite",
         outstanding: 32,
         raw: true,
@@ -116,20 +116,52 @@ pub(crate) const WORKLOADS: [Workload; 9] = [
         cpu_us_max: Some(70.0),
         ..RANDOM
     },
-    Workload { name: "randread 4k x1", pattern: "randread", targets: &[flush(0.40)], ..RANDOM },
+    Workload {
+        name: "randread 4k x1",
+        title: "random reads of 4 KiB, one at a time",
+        pattern: "randread",
+        targets: &[flush(0.40)],
+        ..RANDOM
+    },
     Workload {
         name: "randread 4k x32",
+        title: "random reads of 4 KiB, 32 at once",
         pattern: "randread",
         outstanding: 32,
         targets: &[flush(0.50)],
         ..RANDOM
     },
-    Workload { name: "randrw 70/30 4k x1", pattern: "randrw", ..RANDOM },
-    Workload { name: "randrw 70/30 4k x32", pattern: "randrw", outstanding: 32, ..RANDOM },
-    Workload { name: "write 1m x8", pattern: "write", raw: true, targets: &[flush(0.17)], ..SEQUENTIAL },
-    Workload { name: "read 1m x8", pattern: "read", targets: &[flush(0.45)], ..SEQUENTIAL },
+    Workload {
+        name: "randrw 70/30 4k x1",
+        title: "70 % reads and 30 % writes of 4 KiB, one at a time",
+        pattern: "randrw",
+        ..RANDOM
+    },
+    Workload {
+        name: "randrw 70/30 4k x32",
+        title: "70 % reads and 30 % writes of 4 KiB, 32 at once",
+        pattern: "randrw",
+        outstanding: 32,
+        ..RANDOM
+    },
+    Workload {
+        name: "write 1m x8",
+        title: "writes of 1 MiB, 8 at once",
+        pattern: "write",
+        raw: true,
+        targets: &[flush(0.17)],
+        ..SEQUENTIAL
+    },
+    Workload {
+        name: "read 1m x8",
+        title: "reads of 1 MiB, 8 at once",
+        pattern: "read",
+        targets: &[flush(0.45)],
+        ..SEQUENTIAL
+    },
     Workload {
         name: "randwrite 4k fsync each",
+        title: "random writes of 4 KiB, each with a flush",
         pattern: "randwrite",
         fsync: true,
         targets: &[flush(0.33)],
@@ -137,12 +169,13 @@ pub(crate) const WORKLOADS: [Workload; 9] = [
     },
 ];
 
-const COLD: Workload = Workload { pattern: "randread", is_cold: true, ..RANDOM };
-
-/// Further lines for the comparison of two versions.
-pub(crate) const ON_THE_DISK: [Workload; 4] = [
-    Workload { name: "commit 8k", pattern: "write", block_bytes: 8192, fsync: true, ..RANDOM },
-    Workload { name: "cold 4k x1", ..COLD },
-    Workload { name: "cold 4k x32", outstanding: 32, ..COLD },
-    Workload { name: "cold 1m x8", pattern: "read", is_cold: true, ..SEQUENTIAL },
-];
+pub(crate) const COLD_READ: Workload =
+    Workload { title: "cold reads of 4 KiB, one at a time", pattern: "randread", is_cold: true, ..RANDOM };
+pub(crate) const COLD_READS: Workload =
+    Workload { title: "cold reads of 4 KiB, 32 at once", outstanding: 32, ..COLD_READ };
+pub(crate) const COLD_SCAN: Workload = Workload {
+    title: "a cold scan, 128 KiB at a time",
+    pattern: "read",
+    block_bytes: 128 << 10,
+    ..COLD_READ
+};

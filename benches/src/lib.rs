@@ -53,9 +53,31 @@ pub fn percentile(sorted: &[Duration], share: f64) -> Duration {
     sorted.get((sorted.len().saturating_sub(1) as f64 * share) as usize).copied().unwrap_or_default()
 }
 
+/// A whole number, with commas between its thousands.
+pub fn grouped(number: f64) -> String {
+    match number.round() as u64 {
+        small @ 0..1000 => small.to_string(),
+        large => format!("{},{:03}", grouped((large / 1000) as f64), large % 1000),
+    }
+}
+
+/// A share, where 1 is the whole.
+pub fn percent(share: f64) -> String {
+    format!("{} %", grouped(100.0 * share))
+}
+
+/// Requests a second, or the bandwidth if they are large.
+pub fn rate(per_second: f64, request_bytes: u64) -> String {
+    if request_bytes > 65_536 {
+        format!("{} MB/s", grouped(per_second * request_bytes as f64 / 1e6))
+    } else {
+        format!("{}/s", grouped(per_second))
+    }
+}
+
 /// A time in milliseconds, with no more digits than a measurement deserves.
 pub fn milliseconds(time: Duration) -> String {
     let ms = time.as_secs_f64() * 1e3;
     let decimals = usize::from(ms < 1.0) + usize::from(ms < 10.0);
-    format!("{ms:.decimals$} ms")
+    if decimals == 0 { format!("{} ms", grouped(ms)) } else { format!("{ms:.decimals$} ms") }
 }

@@ -11,15 +11,7 @@ use std::time::Duration;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// What some processes have used since they started.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct Usage {
-    /// User and system time.
-    pub cpu_seconds: f64,
-    /// How often a thread began to wait.
-    pub voluntary_switches: f64,
-    /// How often a thread was preempted.
-    pub other_switches: f64,
-}
+pub struct Usage;
 
 impl Usage {
     /// All processes of a cluster.
@@ -30,34 +22,6 @@ impl Usage {
     /// User and system time, including that of ended threads. Exact to about 10 ms for each process.
     pub fn cpu_seconds(pids: &[u32]) -> f64 {
         pids.iter().map(|pid| ticks(&read(&format!("/proc/{pid}/stat")))).sum::<f64>() / TICKS_PER_SECOND
-    }
-
-    /// The use of all threads that run now, exact to the nanosecond.
-    pub fn of(pids: &[u32]) -> Self {
-        let mut sum = Self::default();
-        for pid in pids {
-            for task in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
-                let task = task.path().display().to_string();
-                let first = |text: &str| text.split_whitespace().next().and_then(|word| word.parse().ok());
-                let ns: f64 = first(&read(&format!("{task}/schedstat"))).unwrap_or(0.0);
-                sum.cpu_seconds += ns / 1e9;
-                let status = read(&format!("{task}/status"));
-                let switches =
-                    |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).and_then(first);
-                sum.voluntary_switches += switches("voluntary_ctxt_switches:").unwrap_or(0.0);
-                sum.other_switches += switches("nonvoluntary_ctxt_switches:").unwrap_or(0.0);
-            }
-        }
-        sum
-    }
-
-    /// What was used after an earlier look.
-    pub fn since(self, before: Self) -> Self {
-        Self {
-            cpu_seconds: self.cpu_seconds - before.cpu_seconds,
-            voluntary_switches: self.voluntary_switches - before.voluntary_switches,
-            other_switches: self.other_switches - before.other_switches,
-        }
     }
 }
 
