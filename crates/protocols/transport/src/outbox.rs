@@ -11,6 +11,10 @@ use tokio::sync::Notify;
 
 /// The most slices in one system call.
 const SLICES_MAX: usize = 128;
+/// Most calls have no more slices than this, and need not prepare room for all.
+const SLICES_FEW: usize = 8;
+/// Room for headers is allocated in pieces of this size, when less than an eighth of one is left.
+const HEADERS_BYTES: usize = 2048;
 /// Payloads up to this size are copied behind their header instead of being sent as a slice of their own.
 const COPY_BYTES_MAX: usize = 256;
 
@@ -25,15 +29,17 @@ pub struct Queue {
 impl Queue {
     /// Queues a frame with its data, unless the data is lent.
     fn push_message(&mut self, message: &Message, lend: impl FnOnce(&Bytes) -> Option<u64>) {
-        let before = self.tail.len();
-        let data = quoin_wire::encode_lending(message, &mut self.tail, lend);
-        self.bytes += self.tail.len() - before;
+        let mut data = Bytes::new();
+        self.append(|out| data = quoin_wire::encode_lending(message, out, lend));
         self.push_payload(data);
     }
 
     /// Appends a header. Call [`Queue::push_payload`] next, if there is a payload.
     pub fn append(&mut self, header: impl FnOnce(&mut BytesMut)) {
         let before = self.tail.len();
+        if self.tail.capacity() - before < HEADERS_BYTES / 8 {
+            self.tail.reserve(HEADERS_BYTES);
+        }
         header(&mut self.tail);
         self.bytes += self.tail.len() - before;
     }
@@ -44,10 +50,14 @@ impl Queue {
         if data.len() <= COPY_BYTES_MAX {
             self.tail.extend_from_slice(&data);
         } else {
-            if !self.tail.is_empty() {
-                self.ready.push_back(self.tail.split().freeze());
-            }
+            self.end_tail();
             self.ready.push_back(data);
+        }
+    }
+
+    fn end_tail(&mut self) {
+        if !self.tail.is_empty() {
+            self.ready.push_back(self.tail.split().freeze());
         }
     }
 
@@ -69,16 +79,14 @@ impl Queue {
         &mut self,
         mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
     ) -> io::Result<bool> {
+        self.end_tail();
         while self.bytes > 0 {
-            if !self.tail.is_empty() {
-                self.ready.push_back(self.tail.split().freeze());
-            }
-            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            let count = self.ready.len().min(SLICES_MAX);
-            for (slice, bytes) in slices.iter_mut().zip(&self.ready) {
-                *slice = IoSlice::new(bytes);
-            }
-            match write(&slices[..count]) {
+            let written = if self.ready.len() <= SLICES_FEW {
+                self.write_first::<SLICES_FEW>(&mut write)
+            } else {
+                self.write_first::<SLICES_MAX>(&mut write)
+            };
+            match written {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => self.advance(written),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
@@ -86,6 +94,17 @@ impl Queue {
             }
         }
         Ok(true)
+    }
+
+    fn write_first<const SLICES: usize>(
+        &self,
+        write: &mut impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        let mut slices = [IoSlice::new(&[]); SLICES];
+        for (slice, bytes) in slices.iter_mut().zip(&self.ready) {
+            *slice = IoSlice::new(bytes);
+        }
+        write(&slices[..self.ready.len().min(SLICES)])
     }
 
     /// Sends everything queued, and waits for the socket as needed. If the future is dropped, the rest stays queued.
@@ -218,6 +237,16 @@ impl<S: Socket> Outbox<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_headers_of_a_batch_share_their_memory() {
+        let mut queue = Queue::default();
+        for _ in 0..16 {
+            queue.append(|out| out.extend_from_slice(&[1; 70]));
+            queue.push_payload(Bytes::from_static(&[2; 4096]));
+        }
+        assert_eq!(queue.ready[30].as_ptr().addr(), queue.ready[0].as_ptr().addr() + 15 * 70);
+    }
 
     #[test]
     fn bytes_leave_in_order_whatever_the_socket_takes() {
