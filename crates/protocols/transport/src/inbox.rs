@@ -86,9 +86,24 @@ impl Inbox {
             data.advance(read);
             return Ok(read);
         }
-        let missing = self.decoder.needed().saturating_sub(self.buffer.len());
-        self.buffer.reserve(missing.max(read_bytes));
+        self.make_room(read_bytes);
         stream.try_read(&mut self.buffer)
+    }
+
+    /// Makes do with the room that is left, if it can. More room takes an allocation while earlier messages are in use,
+    /// and a copy of what has arrived of this one.
+    fn make_room(&mut self, read_bytes: usize) {
+        let arrived = self.buffer.len();
+        // Memory that was just used is still in the processor's cache.
+        if arrived == 0 && self.buffer.try_reclaim(read_bytes) {
+            return;
+        }
+        let missing = self.decoder.needed().saturating_sub(arrived).max(1);
+        let room_min = if arrived >= read_bytes { missing } else { missing.max(read_bytes / 2) };
+        if self.buffer.capacity() - arrived < room_min {
+            // A little more brings the next frame's header along, so its size is known before much of it has arrived.
+            self.buffer.reserve((missing + read_bytes / 64).max(read_bytes));
+        }
     }
 
     /// The next complete message.
@@ -235,6 +250,34 @@ mod tests {
                 }
             }
         }
+    }
+
+    /// Puts bytes into the buffer as a read does. Returns the address at which its room ends.
+    fn arrive(inbox: &mut Inbox, bytes: &[u8]) -> usize {
+        inbox.make_room(READ_BYTES);
+        assert!(inbox.buffer.capacity() - inbox.buffer.len() >= bytes.len());
+        inbox.buffer.extend_from_slice(bytes);
+        inbox.buffer.as_ptr().addr() + inbox.buffer.capacity()
+    }
+
+    #[test]
+    fn a_large_frame_stays_in_place_once_its_size_is_known() {
+        let mut inbox = Inbox::default();
+        let mut ends = Vec::new();
+        for piece in frame(1, 1 << 20).chunks(16_384) {
+            assert!(inbox.next_message().unwrap().is_none());
+            ends.push(arrive(&mut inbox, piece));
+        }
+        assert!(inbox.next_message().unwrap().is_some());
+        assert!(ends[1..].iter().all(|end| *end == ends[1]));
+    }
+
+    #[test]
+    fn a_buffer_takes_more_while_earlier_data_is_in_use() {
+        let mut inbox = Inbox::default();
+        let end = arrive(&mut inbox, &frame(1, 4096));
+        let _in_use = inbox.buffer.split();
+        assert_eq!(arrive(&mut inbox, &frame(2, 4096)), end);
     }
 
     #[tokio::test]
