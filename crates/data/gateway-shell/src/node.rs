@@ -3,7 +3,7 @@
 use super::Shell;
 use quoin_gateway::core::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
 use quoin_identity::HandshakeError;
-use quoin_transport::{Inbox, Outbox, ReadError, Stream};
+use quoin_transport::{Inbox, Outbox, ReadError, Stream, seldom};
 use quoin_types::NodeId;
 use quoin_wire::{Hello, Speaker};
 use std::io;
@@ -57,7 +57,7 @@ pub(super) fn connect(shell: &Rc<Shell>, id: NodeId, address: String) {
         let stopping = shell.stopping.clone();
         tokio::select! {
             () = keep(&shell, id, &address, &stop) => {}
-            () = stopping.cancelled() => {}
+            () = seldom(stopping.cancelled()) => {}
         }
     });
 }
@@ -130,12 +130,18 @@ async fn session(
     }
     tracing::info!(node = %id, local = kind.local, "a session with a {} begins", role(id));
     shell.event(|core, now| core.on_session_up(id, kind, now));
+    let ended = async {
+        tokio::select! {
+            result = outbox.run() => result.err().unwrap_or_else(|| io::Error::other("ended")),
+            error = quoin_transport::until_shut_out(&shell.routes.security, &stream) => error,
+            () = disconnect.cancelled() => io::Error::new(io::ErrorKind::TimedOut, "disconnected by the gateway"),
+            () = stop.cancelled() => io::Error::other("the node has moved"),
+        }
+    };
     let error = tokio::select! {
+        biased;
+        error = seldom(ended) => ReadError::Socket(error),
         error = receive(shell, id, &stream, &mut inbox, &outbox) => error,
-        result = outbox.run() => result.err().unwrap_or_else(|| io::Error::other("ended")).into(),
-        error = quoin_transport::until_shut_out(&shell.routes.security, &stream) => error.into(),
-        () = disconnect.cancelled() => io::Error::new(io::ErrorKind::TimedOut, "disconnected by the gateway").into(),
-        () = stop.cancelled() => io::Error::other("the node has moved").into(),
     };
     if !stop.is_cancelled()
         && let Some(link) = shell.nodes.borrow_mut().get_mut(&id)
