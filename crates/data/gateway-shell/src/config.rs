@@ -51,7 +51,7 @@ pub struct Config {
     pub local_sockets: Option<LocalSockets>,
     /// TCP's congestion control for data connections over the network; `None` for the kernel's default.
     pub tcp_congestion_control: Option<String>,
-    /// The most threads that serve volumes; at least 1.
+    /// The most threads that serve volumes, and the most that send large writes for them; at least 1.
     pub threads_max: usize,
     /// Whether clients may offer to freeze their filesystems for snapshots.
     pub freeze_filesystems: bool,

@@ -41,7 +41,7 @@ use quoin_rpc::Managers;
 use quoin_rpc::membership::Past;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_service::shutdown::Replacement;
-use quoin_transport::Loans;
+use quoin_transport::{Loans, Senders};
 use quoin_types::InstanceId;
 use quoin_types::identity::{Principal, Role};
 use shards::Shards;
@@ -169,6 +169,7 @@ async fn run_local(
         config.limits.clients_memory_bytes_max.max(config.in_flight_bytes_max.saturating_mul(2));
     let shared = Shared {
         budget: Budget::new(config.retained_total_bytes_max, in_flight_bytes_max),
+        senders: Senders::new(config.threads_max),
         config: Arc::new(config),
         instance,
         profile,

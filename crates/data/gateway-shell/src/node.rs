@@ -122,7 +122,7 @@ async fn session(
     mut inbox: Inbox,
     stop: &CancellationToken,
 ) -> ReadError {
-    let outbox = Outbox::new(stream.clone());
+    let outbox = Outbox::new(stream.clone()).with_senders(&shell.senders);
     let disconnect = CancellationToken::new();
     if let Some(link) = shell.nodes.borrow_mut().get_mut(&id) {
         link.outbox = Some(outbox.clone());

@@ -17,7 +17,7 @@ use quoin_replication::Timing;
 use quoin_rpc::Managers;
 use quoin_service::alarm::Alarm;
 use quoin_service::busy_poll::BusyPoll;
-use quoin_transport::{Loans, Outbox, Routes, SharedMemory};
+use quoin_transport::{Loans, Outbox, Routes, Senders, SharedMemory};
 use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{InstanceId, Moment, NodeId, VolumeId};
 use std::cell::{Cell, RefCell};
@@ -36,6 +36,7 @@ pub(super) struct Shared {
     pub(super) managers: Managers,
     pub(super) metrics: Arc<Metrics>,
     pub(super) loans: Loans,
+    pub(super) senders: Senders,
     pub(super) budget: Budget,
     pub(super) lent_memory: Arc<Landing>,
     pub(super) private_memory: Arc<Landing>,
@@ -59,6 +60,7 @@ pub(super) struct Shell {
     /// The connections to storage nodes. Large writes are received in their shared memory, so that nodes on this
     /// machine can read them there.
     pub(super) routes: Routes,
+    pub(super) senders: Senders,
     /// Where the large plain data of encrypted volumes goes instead (rule K1).
     pub(super) private_memory: Arc<Landing>,
     /// R2: whoever gets the lock ignores this process's leases, so it is held as long as any shard could still read.
@@ -125,6 +127,7 @@ impl Shell {
                 security: shared.managers.security().clone(),
                 tcp_congestion_control: config.tcp_congestion_control.clone(),
             },
+            senders: shared.senders,
             private_memory,
             _instance_lock: shared.instance_lock,
             metrics: shared.metrics,

@@ -1,15 +1,18 @@
-//! Sends and receives frames over TCP, Unix sockets and any other [`Socket`], on one thread. Payloads are received
+//! Sends and receives frames over TCP, Unix sockets and any other [`Socket`]. Payloads are received
 //! without a copy, and many frames are sent with one system call.
 //!
 //! All tasks of a connection run on one thread. An event handler queues frames in any number of [`Outbox`]es and
 //! flushes them once at the end. The bytes then usually leave with one vectored write in the same task, without waking
-//! another. Only when a socket is full does its writer task send the rest.
+//! another. Only when a socket is full does its writer task send the rest. An outbox with [`Senders`] leaves long
+//! queues to their threads.
 
 mod greeting;
+mod handover;
 mod inbox;
 mod outbox;
 mod routes;
 mod seldom;
+mod senders;
 mod sharing;
 mod socket;
 mod stream;
@@ -23,6 +26,7 @@ pub use inbox::{Inbox, ReadError};
 pub use outbox::{Outbox, Queue};
 pub use routes::{Routes, connect_over_network, until_shut_out};
 pub use seldom::seldom;
+pub use senders::Senders;
 use sharing::Side;
 pub use sharing::{Loans, SharedMemory};
 pub use socket::Socket;

@@ -1,12 +1,14 @@
 //! The sending half of a connection.
 
-use crate::{Socket, Stream};
+use crate::handover::Handover;
+use crate::{Senders, Socket, Stream};
 use bytes::{Buf, Bytes, BytesMut};
 use quoin_wire::Message;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The most slices in one system call.
@@ -53,6 +55,14 @@ impl Queue {
             self.end_tail();
             self.ready.push_back(data);
         }
+    }
+
+    /// Moves all of another queue to the end of this one.
+    pub(crate) fn take_from(&mut self, other: &mut Self) {
+        self.end_tail();
+        other.end_tail();
+        self.ready.append(&mut other.ready);
+        self.bytes += std::mem::take(&mut other.bytes);
     }
 
     fn end_tail(&mut self) {
@@ -139,7 +149,8 @@ pub struct Outbox<S = Stream> {
     queue: Rc<RefCell<Queue>>,
     /// Whether the last write left something for the writer task.
     behind: Rc<Cell<bool>>,
-    blocked: Rc<Notify>,
+    blocked: Arc<Notify>,
+    handover: Option<Arc<Handover>>,
 }
 
 impl<S> Clone for Outbox<S> {
@@ -149,11 +160,23 @@ impl<S> Clone for Outbox<S> {
             queue: self.queue.clone(),
             behind: self.behind.clone(),
             blocked: self.blocked.clone(),
+            handover: self.handover.clone(),
         }
     }
 }
 
 impl Outbox {
+    /// Leaves long queues to other threads, if the connection uses TCP. Call this before the outbox is used or cloned.
+    /// Nothing else may write to the stream afterwards.
+    #[must_use]
+    pub fn with_senders(mut self, senders: &Senders) -> Self {
+        if let Some((socket, session)) = self.stream.for_senders() {
+            self.handover =
+                Some(Arc::new(Handover::new(senders.clone(), socket, session, self.blocked.clone())));
+        }
+        self
+    }
+
     /// Queues a frame. The next flush sends it.
     pub fn push(&self, message: &Message) {
         let lend = |data: &Bytes| self.stream.sharing()?.lend(data);
@@ -164,7 +187,7 @@ impl Outbox {
 impl<S: Socket> Outbox<S> {
     /// The sending half of a connection. [`Outbox::run`] must run concurrently with the reading.
     pub fn new(stream: Rc<S>) -> Self {
-        Self { stream, queue: Rc::default(), behind: Rc::default(), blocked: Rc::default() }
+        Self { stream, queue: Rc::default(), behind: Rc::default(), blocked: Arc::default(), handover: None }
     }
 
     /// Changes the queue.
@@ -172,14 +195,14 @@ impl<S: Socket> Outbox<S> {
         change(&mut self.queue.borrow_mut())
     }
 
-    /// The number of queued bytes.
+    /// The number of queued bytes, including those that wait for the senders.
     pub fn len(&self) -> usize {
-        self.queue.borrow().len()
+        self.queue.borrow().len() + self.handover.as_deref().map_or(0, Handover::unsent_bytes)
     }
 
     /// Whether nothing is queued.
     pub fn is_empty(&self) -> bool {
-        self.queue.borrow().is_empty()
+        self.len() == 0
     }
 
     /// Writes as much as the socket takes now, and leaves the rest to the writer task. The task that reads notices if
@@ -190,11 +213,18 @@ impl<S: Socket> Outbox<S> {
         }
     }
 
-    /// Writes as much as the socket takes now. `Ok(true)`: nothing is left, neither in the queue nor in the socket.
+    /// Writes as much as the socket takes now, or hands it to the senders. `Ok(true)`: nothing is left for this
+    /// thread, neither in the queue nor in the socket.
     fn write(&self) -> io::Result<bool> {
         self.behind.set(true);
         let mut queue = self.queue.borrow_mut();
         self.stream.before_write(&mut queue);
+        if let Some(handover) = &self.handover
+            && handover.offer(&mut queue)?
+        {
+            self.behind.set(false);
+            return Ok(true);
+        }
         let emptied = queue.write_to(|slices| self.stream.try_write_vectored(slices))?;
         self.behind.set(!emptied || !self.stream.try_flush()?);
         Ok(!self.behind.get())
@@ -217,6 +247,7 @@ impl<S: Socket> Outbox<S> {
     pub async fn send_some(&self) -> io::Result<()> {
         while !self.behind.get() {
             self.blocked.notified().await;
+            self.handover.as_deref().map_or(Ok(()), Handover::check)?;
         }
         self.stream.writable().await?;
         self.write().map(drop)
@@ -230,7 +261,10 @@ impl<S: Socket> Outbox<S> {
         while !self.write()? {
             self.stream.writable().await?;
         }
-        Ok(())
+        match &self.handover {
+            Some(handover) => handover.until_sent().await,
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! A connection of the data plane: TCP with or without TLS, or a Unix socket within the machine.
 
 use crate::sharing::{SharedMemory, Sharing, Side};
-use crate::tls::Tls;
+use crate::tls::{Session, Tls};
 use crate::{Queue, Socket};
 use bytes::{BufMut, BytesMut};
 use quoin_identity::{Link, Origin};
@@ -10,6 +10,7 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
@@ -37,8 +38,8 @@ pub struct Stream {
 
 #[derive(Debug)]
 enum Kind {
-    /// Over a network, or the loopback device.
-    Tcp(TcpStream),
+    /// Over a network, or the loopback device. Senders may share it.
+    Tcp(Arc<TcpStream>),
     /// To a process on this machine.
     Unix(UnixStream),
 }
@@ -65,7 +66,7 @@ impl MovingStream {
 
 impl From<TcpStream> for Stream {
     fn from(stream: TcpStream) -> Self {
-        Self { kind: Kind::Tcp(stream), sharing: None, tls: None, origin: Origin::Anonymous }
+        Self { kind: Kind::Tcp(Arc::new(stream)), sharing: None, tls: None, origin: Origin::Anonymous }
     }
 }
 
@@ -106,7 +107,7 @@ impl Stream {
                 }
             },
         };
-        Self { kind: Kind::Tcp(socket), sharing: None, tls, origin }
+        Self { kind: Kind::Tcp(Arc::new(socket)), sharing: None, tls, origin }
     }
 
     /// Who is at the other end.
@@ -151,9 +152,18 @@ impl Stream {
             "a session of the data plane stays with its thread"
         );
         Ok(match self.kind {
-            Kind::Tcp(stream) => MovingStream { socket: stream.into_std()?.into(), is_unix: false },
+            Kind::Tcp(stream) => {
+                let stream = Arc::into_inner(stream).expect("only sessions of the data plane have senders");
+                MovingStream { socket: stream.into_std()?.into(), is_unix: false }
+            }
             Kind::Unix(stream) => MovingStream { socket: stream.into_std()?.into(), is_unix: true },
         })
+    }
+
+    /// What another thread needs to write. `None` for a Unix socket, where large data is usually lent and not sent.
+    pub(crate) fn for_senders(&self) -> Option<(Arc<TcpStream>, Option<Session>)> {
+        let Kind::Tcp(socket) = &self.kind else { return None };
+        Some((socket.clone(), self.tls.as_ref().map(|tls| tls.borrow().session.clone())))
     }
 
     /// The memory shared with the peer, if any.
@@ -319,22 +329,22 @@ impl Stream {
 impl Socket for Stream {
     async fn writable(&self) -> io::Result<()> {
         match &self.kind {
-            Kind::Tcp(stream) => Socket::writable(stream).await,
+            Kind::Tcp(stream) => TcpStream::writable(stream).await,
             Kind::Unix(stream) => Socket::writable(stream).await,
         }
     }
 
     fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match (&self.kind, &self.tls) {
-            (Kind::Tcp(stream), Some(tls)) => tls.borrow_mut().write(stream, slices),
-            (Kind::Tcp(stream), None) => Socket::try_write_vectored(stream, slices),
+            (Kind::Tcp(stream), Some(tls)) => tls.borrow().session.write(stream, slices),
+            (Kind::Tcp(stream), None) => TcpStream::try_write_vectored(stream, slices),
             (Kind::Unix(stream), _) => Socket::try_write_vectored(stream, slices),
         }
     }
 
     fn try_flush(&self) -> io::Result<bool> {
         match (&self.kind, &self.tls) {
-            (Kind::Tcp(stream), Some(tls)) => tls.borrow_mut().flush(stream),
+            (Kind::Tcp(stream), Some(tls)) => tls.borrow().session.flush(stream),
             _ => Ok(true),
         }
     }

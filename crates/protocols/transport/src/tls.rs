@@ -1,8 +1,10 @@
 //! The records of a TLS connection whose handshake has ended.
 
 use bytes::{Buf, BytesMut};
+use parking_lot::FairMutex;
 use rustls::Connection;
 use std::io::{self, BufRead, IoSlice, Write};
+use std::sync::Arc;
 use tokio::net::TcpStream;
 
 /// How much encrypted output waits for the socket at most. It stays in the processor's cache until it is sent.
@@ -11,9 +13,14 @@ const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const READ_BYTES_MIN: usize = 32 << 10;
 const READ_BYTES_MAX: usize = 256 << 10;
 
+/// The state of both directions, which rustls cannot separate. The owner reads while a sender may write. The lock is
+/// fair, so the owner waits for one piece of output at most.
+#[derive(Clone, Debug)]
+pub(crate) struct Session(Arc<FairMutex<Connection>>);
+
 #[derive(Debug)]
 pub(crate) struct Tls {
-    session: Connection,
+    pub(crate) session: Session,
     /// What was received and is not decrypted yet.
     incoming: BytesMut,
     /// Whether a read may succeed without the socket.
@@ -23,6 +30,7 @@ pub(crate) struct Tls {
 impl Tls {
     pub(crate) fn new(mut session: Connection) -> Self {
         session.set_buffer_limit(Some(OUTPUT_BYTES_MAX));
+        let session = Session(Arc::new(FairMutex::new(session)));
         // Data may have come together with the end of the handshake.
         Self { session, incoming: BytesMut::new(), has_more: true }
     }
@@ -34,7 +42,7 @@ impl Tls {
         receive: impl FnOnce(&mut BytesMut) -> io::Result<usize>,
         mut put: impl FnMut(&[u8]),
     ) -> io::Result<usize> {
-        let mut read = self.decrypt(room, &mut put)?;
+        let mut read = if self.has_more { self.decrypt(room, &mut put)? } else { Some(0) };
         if read == Some(0) {
             self.incoming.reserve(room.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
             if receive(&mut self.incoming)? == 0 {
@@ -50,10 +58,11 @@ impl Tls {
 
     /// Decrypts what has been received. `None` at the end of the session.
     fn decrypt(&mut self, room: usize, put: &mut impl FnMut(&[u8])) -> io::Result<Option<usize>> {
+        let mut session = self.session.0.lock();
         let mut read = 0;
         self.has_more = true;
         while read < room {
-            let mut reader = self.session.reader();
+            let mut reader = session.reader();
             match reader.fill_buf() {
                 Ok([]) => return Ok((read > 0).then_some(read)),
                 Ok(plain) => {
@@ -68,28 +77,31 @@ impl Tls {
                     break;
                 }
                 Err(_) => {
-                    let taken = self.session.read_tls(&mut self.incoming.as_ref())?;
+                    let taken = session.read_tls(&mut self.incoming.as_ref())?;
                     self.incoming.advance(taken);
-                    self.session.process_new_packets().map_err(io::Error::other)?;
+                    session.process_new_packets().map_err(io::Error::other)?;
                 }
             }
         }
         Ok(Some(read))
     }
+}
 
+impl Session {
     /// Encrypts as many of the bytes as there is room for, and sends what the socket takes.
-    pub(crate) fn write(&mut self, socket: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(crate) fn write(&self, socket: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         if !self.flush(socket)? {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let taken = self.session.writer().write_vectored(slices)?;
+        let taken = self.0.lock().writer().write_vectored(slices)?;
         self.flush(socket).map(|_| taken)
     }
 
     /// Sends as much of the encrypted output as the socket takes. `true`: all of it.
-    pub(crate) fn flush(&mut self, socket: &TcpStream) -> io::Result<bool> {
-        while self.session.wants_write() {
-            match self.session.write_tls(&mut Writer(socket)) {
+    pub(crate) fn flush(&self, socket: &TcpStream) -> io::Result<bool> {
+        let mut session = self.0.lock();
+        while session.wants_write() {
+            match session.write_tls(&mut Writer(socket)) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
