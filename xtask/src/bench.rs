@@ -26,6 +26,8 @@ pub(crate) enum Benchmark {
     Iscsi(PassedOn),
     /// How closely a volume keeps to its limits, over NBD and iSCSI
     Limits(PassedOn),
+    /// What the relay of an attached disk costs
+    Relay(PassedOn),
     /// Backups to S3, compared with rclone
     Backups(PassedOn),
     /// Sustained writes; takes 100 minutes
@@ -75,6 +77,7 @@ impl Benchmark {
             Self::Limits(options) => {
                 report("iSCSI tools", tools::iscsi::provide) && measure_with_tools("limits", options)
             }
+            Self::Relay(options) => build_program() && measure("relay", &options.words()),
             Self::Backups(options) => {
                 report("SeaweedFS and rclone", tools::backups::for_benchmark)
                     && build_program()
@@ -88,9 +91,9 @@ impl Benchmark {
 
 /// Runs the benchmarks that take only minutes and need no root, until one fails.
 pub(crate) fn run_all() -> bool {
-    use Benchmark::{Backups, Disk, Faults, Iscsi, Limits, Micro, Nbd};
+    use Benchmark::{Backups, Disk, Faults, Iscsi, Limits, Micro, Nbd, Relay};
     Micro.run()
-        && [Disk, Faults, Nbd, Iscsi, Limits, Backups]
+        && [Disk, Faults, Nbd, Iscsi, Limits, Relay, Backups]
             .iter()
             .all(|benchmark| benchmark(PassedOn::default()).run())
 }

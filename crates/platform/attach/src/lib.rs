@@ -12,6 +12,7 @@
 
 pub mod daemon;
 pub mod device;
+mod deviceless;
 mod error;
 pub mod filesystem;
 pub mod freeze;
@@ -28,6 +29,7 @@ mod state;
 mod tools;
 mod upstream;
 
+pub use deviceless::relay_without_device;
 pub use error::Error;
 pub use kernel::TIMEOUT_DEFAULT;
 pub use origin::{Origin, OriginError};
