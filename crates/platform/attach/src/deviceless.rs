@@ -1,22 +1,22 @@
 //! The relay without a device: the caller plays the kernel. So it can be measured without root or the `nbd` module.
 
 use crate::device::Backend;
+use crate::duplex::Duplex;
 use crate::link::{Link, Shared, Sockets};
 use crate::origin::Origin;
 use crate::session::connection_name;
 use crate::upstream::Upstream;
 use crate::{Error, TIMEOUT_DEFAULT, kernel};
-use std::os::unix::net::UnixStream as StdUnixStream;
+use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::mpsc::Sender;
-use tokio::net::UnixStream;
 use tokio::runtime::Builder;
 use tokio::task::{LocalSet, spawn_local};
 
 struct NoRenewal;
 
 impl Sockets for NoRenewal {
-    async fn renew(&self, _: usize) -> Option<UnixStream> {
+    async fn renew(&self, _: usize) -> Option<Duplex> {
         None
     }
 }
@@ -27,11 +27,7 @@ impl Sockets for NoRenewal {
 /// # Errors
 ///
 /// The gateway does not answer, or refuses.
-pub fn relay_without_device(
-    gateway: &str,
-    volume: &str,
-    opened: &Sender<StdUnixStream>,
-) -> Result<(), Error> {
+pub fn relay_without_device(gateway: &str, volume: &str, opened: &Sender<UnixStream>) -> Result<(), Error> {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::io("start a runtime"))?;
     let serve = async {
         let name = connection_name()?;

@@ -11,6 +11,7 @@
 
 use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
+use crate::duplex::Duplex;
 use crate::link::Sockets;
 use crate::netlink::Control;
 use crate::netlink::message::Connect;
@@ -26,10 +27,9 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::os::unix::net::UnixStream as StdUnixStream;
+use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
 
 /// How long the kernel may take to begin reading.
@@ -51,7 +51,7 @@ pub(crate) struct Connected {
     pub(crate) backend: String,
     /// After how long the kernel repeats a request.
     pub(crate) timeout: Duration,
-    pub(crate) connections: Vec<UnixStream>,
+    pub(crate) connections: Vec<Duplex>,
 }
 
 /// Creates a device.
@@ -124,15 +124,15 @@ pub(crate) async fn until_gone(device: Device, is_gone: impl Fn() -> bool) -> Re
 
 /// Creates a connection, and returns the kernel's end and ours. The first bytes of a reply are already on their way
 /// ([`Outgoing`]).
-pub(crate) fn pair() -> io::Result<(StdUnixStream, UnixStream)> {
-    let (kernel, mut ours) = StdUnixStream::pair()?;
+pub(crate) fn pair() -> io::Result<(UnixStream, Duplex)> {
+    let (kernel, mut ours) = UnixStream::pair()?;
     ours.write_all(&REPLY_BEGINNING)?;
     ours.set_nonblocking(true)?;
-    Ok((kernel, UnixStream::from_std(ours)?))
+    Ok((kernel, Duplex::new(ours.into())?))
 }
 
 /// Waits for the kernel to read the beginning of each connection. `false`: it takes too long.
-async fn are_read(connections: &[UnixStream]) -> bool {
+async fn are_read(connections: &[Duplex]) -> bool {
     let read = async {
         while !connections.iter().all(has_read_all) {
             tokio::time::sleep(READ_POLL_INTERVAL).await;
@@ -161,7 +161,7 @@ impl Outgoing {
 
     /// Refuses further requests, and then sends everything queued. The kernel's next request makes it close the
     /// connection, but it still reads what is in the socket by then. So that gets room for all replies at once.
-    pub(crate) async fn send_last(&mut self, kernel: &UnixStream) -> io::Result<()> {
+    pub(crate) async fn send_last(&mut self, kernel: &Duplex) -> io::Result<()> {
         // Without the permission for this, large replies are more likely to be too late.
         let _ = sockopt::set_socket_send_buffer_size_force(kernel, LAST_REPLIES_BYTES);
         shutdown(kernel, Shutdown::Read)?;
@@ -169,7 +169,7 @@ impl Outgoing {
     }
 
     /// Sends everything queued. If the future is dropped, the rest stays queued.
-    pub(crate) async fn send_all(&mut self, kernel: &UnixStream) -> io::Result<()> {
+    pub(crate) async fn send_all(&mut self, kernel: &Duplex) -> io::Result<()> {
         self.queue.send_all(kernel).await
     }
 }
@@ -202,7 +202,7 @@ impl Renewal {
 }
 
 impl Sockets for Renewal {
-    async fn renew(&self, number: usize) -> Option<UnixStream> {
+    async fn renew(&self, number: usize) -> Option<Duplex> {
         self.closed.borrow_mut().insert(number);
         let renewed = loop {
             let _alone = self.one_at_a_time.lock().await;

@@ -13,6 +13,7 @@
 pub mod daemon;
 pub mod device;
 mod deviceless;
+mod duplex;
 mod error;
 pub mod filesystem;
 pub mod freeze;

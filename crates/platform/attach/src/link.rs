@@ -28,15 +28,16 @@
 
 use crate::Error;
 use crate::device::Backend;
+use crate::duplex::{Duplex, Received};
 use crate::kernel::{Outgoing, POLL_INTERVAL};
 use crate::origin::Origin;
 use crate::state::Monitor;
-use crate::upstream::{self, READ_BYTES, Upstream};
+use crate::upstream::Upstream;
 use bytes::BytesMut;
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{CarriedOut, OpenError, Relay, RelayError};
 use quoin_os::clock;
-use quoin_transport::{Queue, Stream};
+use quoin_transport::Queue;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::io;
@@ -44,8 +45,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::io::Interest;
-use tokio::net::UnixStream;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -103,14 +102,14 @@ pub(crate) enum Broken {
 
 /// Provides new sockets that are connected to the kernel; `None` if the device no longer exists.
 pub(crate) trait Sockets {
-    async fn renew(&self, number: usize) -> Option<UnixStream>;
+    async fn renew(&self, number: usize) -> Option<Duplex>;
 }
 
 /// One connection.
 pub(crate) struct Link {
     shared: Rc<Shared>,
     number: usize,
-    kernel: UnixStream,
+    kernel: Duplex,
     /// The beginning of a request.
     from_kernel: BytesMut,
     /// When the kernel's socket was last seen empty, since the machine's boot. No request in it is older.
@@ -123,14 +122,16 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn new(shared: Rc<Shared>, number: usize, kernel: UnixStream) -> Self {
+    pub(crate) fn new(shared: Rc<Shared>, number: usize, kernel: Duplex) -> Self {
         let (from_kernel, to_kernel) = (BytesMut::new(), Outgoing::default());
         let (pause, opened_at) = (Duration::ZERO, since_boot());
         Self { shared, number, kernel, from_kernel, empty_at: Cell::new(None), to_kernel, pause, opened_at }
     }
 
     /// Serves the connection until the device is detached.
-    pub(crate) async fn run(mut self, mut upstream: Option<Upstream>, sockets: Rc<impl Sockets>) {
+    pub(crate) async fn run(mut self, upstream: Option<Upstream>, sockets: Rc<impl Sockets>) {
+        // If this fails, reconnecting tries it again.
+        let mut upstream = upstream.and_then(|upstream| upstream.for_relaying().ok());
         let shared = self.shared.clone();
         loop {
             let broken = match &mut upstream {
@@ -206,7 +207,7 @@ impl Link {
     }
 
     /// Serves both directions until one breaks. Partly sent messages stay in queues, and resume from there.
-    async fn pump(&mut self, upstream: &mut Upstream) -> Broken {
+    async fn pump(&mut self, upstream: &mut Upstream<Duplex>) -> Broken {
         let Self { shared, number, kernel, from_kernel, empty_at, to_kernel, .. } = self;
         let Upstream { stream, input, unsent, export } = upstream;
         shared.size_bytes.send_modify(|bytes| *bytes = export.size_bytes.max(*bytes));
@@ -242,19 +243,20 @@ impl Link {
 
     /// Tries to reach the gateway until it is back, and queues the unanswered requests again. Meanwhile it watches the
     /// kernel's end.
-    async fn reconnect(&mut self) -> Result<Upstream, Broken> {
+    async fn reconnect(&mut self) -> Result<Upstream<Duplex>, Broken> {
         let Self { shared, kernel, from_kernel, empty_at, pause, .. } = self;
         let open = async {
             tokio::time::sleep(*pause).await;
             shared.open(self.number).await
         };
-        let mut upstream = tokio::select! {
+        let upstream = tokio::select! {
             upstream = open => upstream?,
             broken = shared.collect(self.number, kernel, from_kernel) => return Err(broken),
             () = shared.monitor.fenced.cancelled() => return Err(Broken::Fenced),
             never = shared.note_when_empty(kernel, empty_at) => match never {},
         };
         self.opened_at = since_boot();
+        let mut upstream = upstream.for_relaying().map_err(Broken::Gateway)?;
         let again = shared.relays[self.number].borrow_mut().resend(self.opened_at);
         let requests = again.len();
         again.into_iter().for_each(|request| upstream.unsent.push_payload(request));
@@ -314,16 +316,14 @@ impl Shared {
     async fn requests(
         &self,
         number: usize,
-        kernel: &UnixStream,
+        kernel: &Duplex,
         input: &mut BytesMut,
-        gateway: &Stream,
+        gateway: &Duplex,
         unsent: &mut Queue,
     ) -> Broken {
         let relay = &self.relays[number];
         loop {
             let advanced = self.advanced.notified();
-            tokio::pin!(advanced);
-            advanced.as_mut().enable();
             if let Err(error) = self.pass_on(number, unsent) {
                 return kernel_broke(&error);
             }
@@ -372,15 +372,13 @@ impl Shared {
     async fn replies(
         &self,
         number: usize,
-        gateway: &Stream,
+        gateway: &Duplex,
         input: &mut BytesMut,
-        kernel: &UnixStream,
+        kernel: &Duplex,
         to_kernel: &mut Outgoing,
     ) -> Broken {
         loop {
             let known = self.known.notified();
-            tokio::pin!(known);
-            known.as_mut().enable();
             let taken = self.relays[number].borrow_mut().take_replies(
                 input,
                 since_boot(),
@@ -407,7 +405,7 @@ impl Shared {
                 continue;
             }
             tokio::select! {
-                filled = upstream::fill(gateway, input, taken.missing) => if let Err(error) = filled {
+                filled = gateway.fill(input, taken.missing) => if let Err(error) = filled {
                     return Broken::Gateway(error);
                 },
                 () = known => {}
@@ -415,7 +413,7 @@ impl Shared {
         }
     }
 
-    async fn until_quiet_and_leaving(&self, number: usize, kernel: &UnixStream) {
+    async fn until_quiet_and_leaving(&self, number: usize, kernel: &Duplex) {
         self.leaving.cancelled().await;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -425,7 +423,7 @@ impl Shared {
         }
     }
 
-    async fn note_when_empty(&self, kernel: &UnixStream, empty_at: &Cell<Option<Duration>>) -> Infallible {
+    async fn note_when_empty(&self, kernel: &Duplex, empty_at: &Cell<Option<Duration>>) -> Infallible {
         loop {
             let now = since_boot();
             if rustix::io::ioctl_fionread(kernel) == Ok(0) {
@@ -479,7 +477,7 @@ impl Shared {
     }
 
     /// Takes the kernel's requests while none can be passed on, until its end breaks.
-    async fn collect(&self, number: usize, kernel: &UnixStream, input: &mut BytesMut) -> Broken {
+    async fn collect(&self, number: usize, kernel: &Duplex, input: &mut BytesMut) -> Broken {
         loop {
             if let Err(broken) = self.receive(number, kernel, input).await {
                 return broken;
@@ -490,20 +488,16 @@ impl Shared {
 
     /// Reads from the kernel once. If the kernel has closed its end, only a final disconnect counts here. It may
     /// already have repeated the other requests, so they are left to [`Link::take_last_requests`].
-    async fn receive(&self, number: usize, kernel: &UnixStream, input: &mut BytesMut) -> Result<(), Broken> {
-        loop {
-            let is_closed =
-                kernel.ready(Interest::READABLE).await.map_err(|_| Broken::Kernel)?.is_read_closed();
-            let (mut relay, is_between_requests) = (self.relays[number].borrow_mut(), input.is_empty());
-            input.reserve(relay.missing_bytes().max(READ_BYTES));
-            match kernel.try_read_buf(input) {
-                Ok(1..) if !is_closed || (is_between_requests && is_disconnect(input)) => {
-                    return relay.take_requests(input, since_boot()).map_err(|error| kernel_broke(&error));
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                _ => return Err(Broken::Kernel),
-            }
+    async fn receive(&self, number: usize, kernel: &Duplex, input: &mut BytesMut) -> Result<(), Broken> {
+        let relay = &self.relays[number];
+        let is_between_requests = input.is_empty();
+        let missing = relay.borrow().missing_bytes();
+        match kernel.fill(input, missing).await {
+            Ok(Received::Bytes) => {}
+            Ok(Received::LastBytes) if is_between_requests && is_disconnect(input) => {}
+            _ => return Err(Broken::Kernel),
         }
+        relay.borrow_mut().take_requests(input, since_boot()).map_err(|error| kernel_broke(&error))
     }
 }
 

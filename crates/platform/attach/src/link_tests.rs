@@ -8,7 +8,7 @@ use quoin_nbd::{
 use std::cell::Cell;
 use std::future::Future;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::LocalSet;
@@ -106,7 +106,7 @@ async fn shake_hands(
     }
 }
 
-fn pair() -> (UnixStream, UnixStream) {
+fn pair() -> (UnixStream, Duplex) {
     let (kernel, ours) = crate::kernel::pair().unwrap();
     kernel.set_nonblocking(true).unwrap();
     (UnixStream::from_std(kernel).unwrap(), ours)
@@ -119,7 +119,7 @@ struct Renewals {
 }
 
 impl Sockets for Renewals {
-    async fn renew(&self, _: usize) -> Option<UnixStream> {
+    async fn renew(&self, _: usize) -> Option<Duplex> {
         let (kernel, ours) = pair();
         self.kernels.send(kernel).unwrap();
         (!self.is_detached.get()).then_some(ours)

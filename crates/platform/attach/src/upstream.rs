@@ -1,12 +1,14 @@
 //! A connection to the gateway with an open export.
 
 use crate::Error;
+use crate::duplex::Duplex;
 use crate::origin::Origin;
 use bytes::BytesMut;
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{ClientHandshake, ClientStep, OpenError, OpenedExport};
 use quoin_transport::{Queue, Stream};
 use std::io;
+use std::os::fd::AsFd;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 
@@ -21,8 +23,8 @@ const OPEN_MAX: Duration = Duration::from_secs(30);
 
 /// An open connection.
 #[derive(Debug)]
-pub(crate) struct Upstream {
-    pub(crate) stream: Stream,
+pub(crate) struct Upstream<S = Stream> {
+    pub(crate) stream: S,
     /// Bytes received after the handshake.
     pub(crate) input: BytesMut,
     /// Bytes still to be sent, perhaps beginning in the middle of a request.
@@ -68,6 +70,13 @@ impl Upstream {
             }
             (opened, origin) => opened?.continues(origin, address, volume),
         }
+    }
+
+    /// The same connection, for a device's requests.
+    pub(crate) fn for_relaying(self) -> io::Result<Upstream<Duplex>> {
+        let Self { stream, input, unsent, export } = self;
+        let stream = Duplex::new(stream.as_fd().try_clone_to_owned()?)?;
+        Ok(Upstream { stream, input, unsent, export })
     }
 
     /// Checks that the requests of a device that began with `origin` may continue here. `address` and `volume` are for
