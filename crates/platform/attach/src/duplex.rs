@@ -4,6 +4,7 @@
 //! everything that the relay sends would wake it once more. tokio's pipes are watched in one direction only, and just
 //! call `read`. So the socket is registered as one of those, and watched for room only while it is full.
 
+use crate::room;
 use bytes::BytesMut;
 use quoin_transport::Socket;
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
@@ -39,7 +40,7 @@ impl Duplex {
     pub(crate) async fn fill(&self, input: &mut BytesMut, missing: usize) -> io::Result<Received> {
         loop {
             let is_closed = self.0.ready(Interest::READABLE).await?.is_read_closed();
-            input.reserve(missing.max(crate::upstream::READ_BYTES));
+            room::make(input, missing);
             match self.0.try_read_buf(input) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
                 Err(error) => return Err(error),

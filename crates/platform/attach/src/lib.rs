@@ -24,6 +24,7 @@ pub mod mounts;
 mod netlink;
 mod origin;
 mod probe;
+mod room;
 mod selinux;
 mod session;
 mod state;
