@@ -7,13 +7,16 @@
 use crate::room;
 use bytes::BytesMut;
 use quoin_transport::Socket;
-use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
+use rustix::net::{AddressFamily, SendAncillaryBuffer, SendFlags, sendmsg, sockopt};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::{Receiver, Sender};
 
+/// What a Unix socket takes at once, so that a large message needs one call. Only unread bytes use memory, and TCP grows
+/// its buffer by itself.
+const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// How often to try a full socket that cannot be watched, for lack of memory or file descriptors.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -32,6 +35,11 @@ pub(crate) enum Received {
 impl Duplex {
     /// The socket must be non-blocking.
     pub(crate) fn new(socket: OwnedFd) -> io::Result<Self> {
+        if sockopt::socket_domain(&socket) == Ok(AddressFamily::UNIX) {
+            // Without the permission to force it, `net.core.wmem_max` is the limit.
+            let _ = sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER_BYTES)
+                .or_else(|_| sockopt::set_socket_send_buffer_size(&socket, SEND_BUFFER_BYTES));
+        }
         Receiver::from_owned_fd_unchecked(socket).map(Self)
     }
 

@@ -112,9 +112,9 @@ async fn connect(address: &str) -> io::Result<Stream> {
     if let Some(path) = address.strip_prefix(UNIX) {
         return Ok(UnixStream::connect(path).await?.into());
     }
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream.into())
+    let stream = Stream::from(TcpStream::connect(address).await?);
+    stream.prepare(None)?;
+    Ok(stream)
 }
 
 /// Receives more bytes from the gateway.
