@@ -24,6 +24,8 @@ const VOLUME: &str = "vol1";
 const VOLUME_BYTES: usize = 64 * MIB;
 /// Short turns let all ways meet the same changes in the machine's speed.
 const TURN: Duration = Duration::from_millis(250);
+/// The default of `--busy-poll`.
+const BUSY_POLL: Duration = Duration::from_micros(400);
 
 // From proto.md of the NBD project.
 const REQUEST_MAGIC: u32 = 0x2560_9513;
@@ -108,12 +110,15 @@ fn main() -> Result<(), String> {
     for line in wanted {
         let mut direct = Totals::default();
         let mut relayed = Totals::default();
+        let mut polling = Totals::default();
         while direct.time.as_secs() < options.seconds {
             turn(connect(gateway), line, &mut direct);
-            relayed_turn(gateway, line, &mut relayed);
+            relayed_turn(gateway, Duration::ZERO, line, &mut relayed);
+            relayed_turn(gateway, BUSY_POLL, line, &mut polling);
         }
         table.push(direct.row(line, "direct", &direct));
         table.push(relayed.row(line, "relay", &direct));
+        table.push(polling.row(line, "relay, polling", &direct));
     }
     print_table(&table);
     Ok(())
@@ -140,10 +145,11 @@ fn connect(gateway: SocketAddr) -> TcpStream {
     }
 }
 
-fn relayed_turn(gateway: SocketAddr, line: &Line, totals: &mut Totals) {
+fn relayed_turn(gateway: SocketAddr, busy_poll: Duration, line: &Line, totals: &mut Totals) {
     let (opened, socket) = mpsc::channel();
     let relay = std::thread::spawn(move || {
-        quoin_attach::relay_without_device(&gateway.to_string(), VOLUME, &opened).expect("the relay");
+        quoin_attach::relay_without_device(&gateway.to_string(), VOLUME, busy_poll, &opened)
+            .expect("the relay");
         (of_this_thread("schedstat", ""), of_this_thread("status", "voluntary_ctxt_switches:"))
     });
     turn(socket.recv().expect("the relay's socket"), line, totals);

@@ -89,6 +89,8 @@ gateway:
 attach:
   # How long requests wait while a machine has no attach pod, before they fail. It has to cover pulling an image.
   deadTimeout: 1h
+  # How long a busy disk polls before it sleeps; at most 10ms. 0s saves processor time, and makes single requests slower.
+  busyPoll: 400us
   # With OnDelete, its pods keep their version until you delete them, and Helm 4 cannot wait for an upgrade.
   updateStrategy: RollingUpdate
   resources:

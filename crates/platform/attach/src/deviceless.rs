@@ -10,6 +10,7 @@ use crate::{Error, TIMEOUT_DEFAULT, kernel};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::mpsc::Sender;
+use std::time::Duration;
 use tokio::runtime::Builder;
 use tokio::task::{LocalSet, spawn_local};
 
@@ -27,7 +28,12 @@ impl Sockets for NoRenewal {
 /// # Errors
 ///
 /// The gateway does not answer, or refuses.
-pub fn relay_without_device(gateway: &str, volume: &str, opened: &Sender<UnixStream>) -> Result<(), Error> {
+pub fn relay_without_device(
+    gateway: &str,
+    volume: &str,
+    busy_poll: Duration,
+    opened: &Sender<UnixStream>,
+) -> Result<(), Error> {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::io("start a runtime"))?;
     let serve = async {
         let name = connection_name()?;
@@ -38,6 +44,7 @@ pub fn relay_without_device(gateway: &str, volume: &str, opened: &Sender<UnixStr
         let (theirs, ours) = kernel::pair().map_err(Error::io("create a socket pair"))?;
         // If nobody takes the socket, it is closed, which ends the link.
         let _ = opened.send(theirs);
+        spawn_local(shared.clone().busy_poll(busy_poll));
         let link = spawn_local(Link::new(shared, 0, ours).run(Some(upstream), Rc::new(NoRenewal)));
         link.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
         Ok::<(), Error>(())

@@ -23,6 +23,7 @@ mod lock;
 pub mod mounts;
 mod netlink;
 mod origin;
+mod polling;
 mod probe;
 mod room;
 mod selinux;

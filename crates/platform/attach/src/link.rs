@@ -31,14 +31,16 @@ use crate::device::Backend;
 use crate::duplex::{Duplex, Received};
 use crate::kernel::{Outgoing, POLL_INTERVAL};
 use crate::origin::Origin;
+use crate::polling::Polling;
 use crate::state::Monitor;
 use crate::upstream::Upstream;
 use bytes::BytesMut;
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{CarriedOut, OpenError, Relay, RelayError};
 use quoin_os::clock;
+use quoin_service::busy_poll::Load;
 use quoin_transport::Queue;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
@@ -81,6 +83,8 @@ pub(crate) struct Shared {
     pub(crate) monitor: Arc<Monitor>,
     /// This process is about to exit: replies are held back until their connection is quiet.
     pub(crate) leaving: CancellationToken,
+    /// Empty if polling is turned off.
+    polling: OnceCell<Polling>,
 }
 
 /// Why a connection ended.
@@ -310,6 +314,29 @@ impl Shared {
             advanced: Notify::new(),
             monitor: Arc::default(),
             leaving: CancellationToken::new(),
+            polling: OnceCell::new(),
+        }
+    }
+
+    /// The task that keeps the thread awake for at most `window` after work.
+    pub(crate) async fn busy_poll(self: Rc<Self>, window: Duration) {
+        if !window.is_zero() {
+            self.polling.get_or_init(|| Polling::new(window)).run().await;
+        }
+    }
+
+    fn work_came(&self) {
+        if let Some(polling) = self.polling.get() {
+            polling.work_came();
+        }
+    }
+
+    fn work_done(&self) {
+        if let Some(polling) = self.polling.get() {
+            polling.work_done(|| Load {
+                requests: self.relays.iter().map(|relay| relay.borrow().in_flight()).sum(),
+                changes: self.relays.iter().map(|relay| relay.borrow().in_flight_without_reads()).sum(),
+            });
         }
     }
 
@@ -341,11 +368,13 @@ impl Shared {
             if relay.borrow().is_leaving() {
                 return Broken::Detached;
             }
+            self.work_done();
             let is_holding = relay.borrow().waiting_since().is_some();
             tokio::select! {
                 received = self.receive(number, kernel, input) => if let Err(broken) = received { return broken },
                 () = advanced, if is_holding => {}
             }
+            self.work_came();
         }
     }
 
@@ -404,12 +433,14 @@ impl Shared {
                 // This is not a reply. The next turn returns the error.
                 continue;
             }
+            self.work_done();
             tokio::select! {
                 filled = gateway.fill(input, taken.missing) => if let Err(error) = filled {
                     return Broken::Gateway(error);
                 },
                 () = known => {}
             }
+            self.work_came();
         }
     }
 

@@ -66,6 +66,7 @@ pub enum Ended {
 pub struct Session {
     device: Device,
     is_new: bool,
+    busy_poll: Duration,
     shared: Rc<Shared>,
     sockets: Rc<Renewal>,
     links: Vec<(Link, Option<Upstream>)>,
@@ -161,7 +162,13 @@ impl Session {
         let link = |(number, kernel)| (Link::new(shared.clone(), number, kernel), upstreams.next());
         let links = connections.into_iter().enumerate().map(link).collect();
         let sockets = Rc::new(Renewal::new(control, device, backend));
-        Self { device, is_new: false, shared, sockets, links, _lock: lock }
+        Self { device, is_new: false, busy_poll: Duration::ZERO, shared, sockets, links, _lock: lock }
+    }
+
+    /// Lets its thread poll for at most this long before it sleeps.
+    #[must_use]
+    pub fn with_busy_poll(self, busy_poll: Duration) -> Self {
+        Self { busy_poll, ..self }
     }
 
     /// The device's backend identifier, and its state for as long as the session lasts.
@@ -210,12 +217,13 @@ impl Session {
 
     /// Serves requests until the device is detached, or `leave` returns.
     async fn run_until(self, leave: impl Future<Output = ()>) -> Ended {
-        let Self { device, shared, sockets, links, _lock, .. } = self;
+        let Self { device, busy_poll, shared, sockets, links, _lock, .. } = self;
         protect();
         let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
         for (link, upstream) in links {
             tasks.spawn_local_on(link.run(upstream, sockets.clone()), &local);
         }
+        local.spawn_local(shared.clone().busy_poll(busy_poll));
         local.spawn_local(follow_size(shared.clone(), sockets.clone()));
         let target = Target { device, backend: sockets.backend.clone() };
         local.spawn_local(freeze::offer(target, shared.gateway.clone(), shared.monitor.fenced.clone()));

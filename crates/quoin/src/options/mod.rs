@@ -162,10 +162,13 @@ impl Logging {
     }
 }
 
-/// How long the thread of a gateway or a storage node polls for work.
+pub(crate) const BUSY_POLL_MAX: Duration = Duration::from_millis(10);
+pub(crate) const BUSY_POLL_RULE: &str = "at most 10ms, or 0s to turn it off";
+
+/// How long the thread of a gateway, a storage node or an attached disk polls for work.
 fn busy_poll(setting: &Setting<Period>) -> Result<Duration, Failure> {
-    let is_good = |period: &Period| period.0 <= Duration::from_millis(10);
-    Ok(setting.get_if(is_good, "at most 10ms, or 0s to turn it off")?.0)
+    let is_good = |period: &Period| period.0 <= BUSY_POLL_MAX;
+    Ok(setting.get_if(is_good, BUSY_POLL_RULE)?.0)
 }
 
 fn shutdown_wait(setting: &Setting<Period>) -> Result<Duration, Failure> {

@@ -26,6 +26,7 @@ spec:
         - name: attach
           {{- include "quoin.container" (list . .Values.attach) | nindent 10 }}
             - {name: QUOIN_DEAD_TIMEOUT, value: {{ .Values.attach.deadTimeout }}}
+            - {name: QUOIN_BUSY_POLL, value: {{ .Values.attach.busyPoll | default "400us" }}}
           {{- include "quoin.shutdown" "20s" | nindent 10 }}
           args: [attach-daemon]
           # There is no liveness probe: a false alarm would stall every disk of the machine.

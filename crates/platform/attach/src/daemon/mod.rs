@@ -32,6 +32,8 @@ pub struct Config {
     pub shutdown_wait: Duration,
     /// How long the requests of inherited disks wait without a daemon; `None` to leave that as it is.
     pub dead_timeout: Option<Duration>,
+    /// How long a disk's thread polls before it sleeps.
+    pub busy_poll: Duration,
 }
 
 /// Devices are named by their backend identifiers, because a number may belong to another volume by the time that a

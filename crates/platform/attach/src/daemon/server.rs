@@ -38,6 +38,7 @@ struct Daemon {
     turns: Mutex<InUse<Turn<()>>>,
     threads: TaskTracker,
     stop: CancellationToken,
+    busy_poll: Duration,
 }
 
 /// Waits until any previous daemon has ended, takes over all devices that no process serves, calls `ready`, and serves
@@ -56,7 +57,7 @@ pub async fn run(
         lock = lock_daemon() => lock?,
         _ = &mut stop => return Ok(()),
     };
-    let daemon = Arc::<Daemon>::default();
+    let daemon = Arc::new(Daemon { busy_poll: config.busy_poll, ..Daemon::default() });
     let inherited: JoinSet<_> = attached()?.into_iter().map(|one| daemon.clone().inherit(one)).collect();
     inherited.join_all().await;
     if let Some(after) = config.dead_timeout {
@@ -220,9 +221,10 @@ impl Daemon {
         open: impl AsyncFnOnce() -> Result<Session, Error> + Send + 'static,
     ) -> Result<Device, Error> {
         let ((report, opened), stop, running) = (oneshot::channel(), self.stop.clone(), self.threads.token());
+        let busy_poll = self.busy_poll;
         let serve = async move || {
             let session = match open().await {
-                Ok(session) => session,
+                Ok(session) => session.with_busy_poll(busy_poll),
                 Err(error) => return drop(report.send(Err(error))),
             };
             let (device, (backend, monitor)) = (session.device(), session.monitor());

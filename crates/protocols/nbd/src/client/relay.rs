@@ -330,6 +330,16 @@ impl Relay {
         Ok(out.freeze())
     }
 
+    /// How many requests were passed on and are unanswered.
+    pub fn in_flight(&self) -> usize {
+        self.unanswered.len()
+    }
+
+    /// How many of those are not reads.
+    pub fn in_flight_without_reads(&self) -> usize {
+        self.unanswered.values().filter(|unanswered| unanswered.read_bytes == 0).count()
+    }
+
     /// Whether everything is answered.
     pub fn is_empty(&self) -> bool {
         self.unanswered.is_empty() && self.waiting.is_empty()

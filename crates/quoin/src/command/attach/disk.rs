@@ -68,7 +68,7 @@ async fn attach(args: &AttachArgs) -> Result<(Session, CancellationToken), Failu
     } else {
         Session::attach(&options).await
     };
-    let session = attached.map_err(|error| failure(&error))?;
+    let session = attached.map_err(|error| failure(&error))?.with_busy_poll(args.how.busy_poll.0);
     let stop = quoin_service::shutdown::on_signal();
     if !args.how.wait {
         log()?;

@@ -4,6 +4,7 @@ use crate::client::{DEV_DIR, dev_cluster};
 use crate::failure::Failure;
 use crate::installed;
 use crate::options::value::{GatewayAddress, Value};
+use crate::options::{BUSY_POLL_MAX, BUSY_POLL_RULE};
 use crate::units::duration::Period;
 use crate::units::size::Size;
 use clap::Args;
@@ -56,6 +57,14 @@ pub(crate) struct DiskArgs {
     /// How long requests wait before they fail, if the process that serves the disk is gone
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = whole_seconds)]
     dead_timeout: Period,
+    /// How long to poll for the next request before sleeping; 0s turns it off. `quoin attach-daemon` uses its own setting instead
+    #[arg(long, env = "QUOIN_BUSY_POLL", value_name = "DURATION", default_value = "400us", value_parser = poll_window)]
+    pub(crate) busy_poll: Period,
+}
+
+fn poll_window(text: &str) -> Result<Period, String> {
+    let period: Period = text.parse().map_err(|error| format!("{error}"))?;
+    (period.0 <= BUSY_POLL_MAX).then_some(period).ok_or_else(|| format!("this must be {BUSY_POLL_RULE}"))
 }
 
 fn block_bytes(text: &str) -> Result<u32, String> {
@@ -99,6 +108,7 @@ impl DiskArgs {
             format!("--block-size={}", options.block_bytes),
             format!("--timeout={}", seconds(options.timeout)),
             format!("--dead-timeout={}", seconds(options.dead_timeout)),
+            format!("--busy-poll={}us", self.busy_poll.0.as_micros()),
         ];
         arguments.extend(options.device.map(|device| format!("--device={device}")));
         arguments.extend(options.connections.map(|count| format!("--connections={count}")));
@@ -138,6 +148,13 @@ mod tests {
         let bad = gateway(Some("host"), directory.path(), directory.path()).unwrap_err();
         assert_eq!(bad.kind, Kind::BadUsage);
         assert!(bad.message.contains("--gateway"), "{}", bad.message);
+    }
+
+    #[test]
+    fn polling_is_brief_or_off() {
+        assert_eq!(poll_window("0us"), Ok(Period(Duration::ZERO)));
+        assert_eq!(poll_window("10000us"), Ok(Period(BUSY_POLL_MAX)));
+        assert!(poll_window("11ms").is_err());
     }
 
     #[test]
