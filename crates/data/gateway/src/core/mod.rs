@@ -429,6 +429,11 @@ impl Core {
         })
     }
 
+    /// How many segments a flush of the volume would go to.
+    pub fn unflushed_segments(&self, id: VolumeId) -> usize {
+        self.volumes.get(&id).map_or(0, Volume::unflushed_segments)
+    }
+
     /// Whether requests wait for a volume's limits.
     pub fn is_holding_back(&self, id: VolumeId) -> bool {
         self.volumes.get(&id).is_some_and(|volume| !volume.throttle.is_empty())

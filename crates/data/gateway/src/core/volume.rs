@@ -3,6 +3,7 @@
 mod delayed;
 mod encryption;
 mod figures;
+mod flushes;
 mod long;
 mod partial;
 mod retained;
@@ -12,6 +13,7 @@ mod withdraw;
 use delayed::{Delayed, DelayedChange};
 use encryption::Keys;
 pub use encryption::{Encryption, SourceKey};
+use flushes::Flushes;
 pub(super) use long::is_long;
 use long::{LongRequests, Sweep};
 use partial::{Edit, PartialChange};
@@ -157,10 +159,7 @@ pub(super) struct Volume {
     modifying: BTreeSet<(usize, u64)>,
     delayed: VecDeque<Delayed>,
     long: LongRequests,
-    /// Segments changed in this attachment, which a flush must include. Until one flush of all segments has succeeded,
-    /// every flush includes all.
-    touched: BTreeSet<usize>,
-    flushed_all: bool,
+    flushes: Flushes,
     pub(super) snapshots: Snapshots,
     /// The source in use. `spec` may have an outdated one.
     source: Option<Box<Source>>,
@@ -220,8 +219,7 @@ impl Volume {
             modifying: BTreeSet::new(),
             delayed: VecDeque::new(),
             long: LongRequests::default(),
-            touched: BTreeSet::new(),
-            flushed_all: false,
+            flushes: Flushes::default(),
             snapshots: Snapshots::default(),
             source: None,
             source_orders: Vec::new(),
@@ -511,6 +509,7 @@ impl Volume {
             completions.drain(..).for_each(|completion| self.completed(completion, now, links));
             self.completions = completions;
             self.continue_long(now, links);
+            self.flushes.after_event(index, &self.segments[index]);
             if self.segments[index].is_idle() {
                 self.active.remove(&index);
             } else {
@@ -718,20 +717,6 @@ impl Volume {
         }
     }
 
-    fn flush(&mut self, request: u64, now: Moment, links: &mut LinkTable) {
-        let segments: Vec<usize> = if self.flushed_all {
-            self.touched.iter().copied().collect()
-        } else {
-            if let Some(open) = self.requests.get_mut(&request) {
-                open.flushes_all = true;
-            }
-            (0..self.segments.len()).collect()
-        };
-        for segment in segments {
-            self.start(request, Part::Change { request }, segment, Request::Flush, now, links);
-        }
-    }
-
     /// Changes whole blocks, or waits if an earlier change of them is pending.
     fn change(
         &mut self,
@@ -768,7 +753,7 @@ impl Volume {
         now: Moment,
         links: &mut LinkTable,
     ) -> Token {
-        self.touched.insert(segment);
+        self.flushes.before_change(segment, &mut self.segments[segment]);
         let what = Request::Replicate { operation, durable };
         self.start(request, Part::Change { request }, segment, what, now, links)
     }
@@ -875,7 +860,7 @@ impl Volume {
         }
         // Only now: until a flush of all segments has succeeded, later ones must include those that only earlier
         // attachments changed.
-        self.flushed_all |= open.flushes_all && open.failure.is_none();
+        self.flushes.has_covered_all |= open.flushes_all && open.failure.is_none();
         let reply = match open.failure {
             Some(failure) => Err(failure),
             None if !open.status.is_empty() => Ok(Reply::Status(open.status)),

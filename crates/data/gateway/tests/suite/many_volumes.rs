@@ -28,6 +28,7 @@ struct Shard {
     /// The segment of each write that a client got an answer for.
     done: Vec<u64>,
     leases_requested: usize,
+    syncs: usize,
 }
 
 impl Shard {
@@ -38,6 +39,7 @@ impl Shard {
             unanswered: VecDeque::new(),
             done: Vec::new(),
             leases_requested: 0,
+            syncs: 0,
         };
         for node in (1..=3).map(NodeId) {
             shard.core.on_session_up(node, NodeKind::default(), shard.now);
@@ -113,6 +115,7 @@ impl Shard {
                 let position = Position { replica, epoch, accepted: seq, durable: seq, times: None };
                 self.unanswered.push_back((node, position));
             }
+            Message::Sync => self.syncs += 1,
             Message::Heartbeat(heartbeat) => self.leases_requested += heartbeat.replicas.len(),
             _ => {}
         }
@@ -125,6 +128,25 @@ impl Shard {
 
     fn report(&mut self, node: NodeId, replicas: Vec<Position>) {
         self.send(node, Message::Positions(Positions { credit: 1 << 20, replicas, ..Positions::default() }));
+    }
+
+    /// Returns whether a request to the first volume is answered at once.
+    fn request(&mut self, operation: ClientOperation) -> bool {
+        self.done.clear();
+        assert!(self.core.submit(VolumeId(0), Ticket(0), operation, self.now));
+        self.carry_out();
+        !self.done.is_empty()
+    }
+
+    fn write_block(&mut self, segment: u64) {
+        let data = Bytes::from(vec![1; 4096]);
+        self.request(ClientOperation::Write { offset: segment * SEGMENT_BYTES, data, durable: false });
+    }
+
+    fn make_all_durable(&mut self) {
+        while let Some((node, position)) = self.unanswered.pop_front() {
+            self.report(node, vec![position]);
+        }
     }
 
     /// Returns the buffer that the data is a slice of.
@@ -237,4 +259,40 @@ fn only_a_write_that_stays_is_copied_out_of_its_buffer() {
 #[test]
 fn an_attachment_requests_only_its_own_leases() {
     assert_eq!(Shard::new(&budget(), 10).leases_requested as u64, 10 * 3 * SEGMENTS);
+}
+
+#[test]
+fn a_flush_goes_only_to_segments_with_writes_that_are_not_durable() {
+    let mut shard = Shard::new(&budget(), 1);
+    let unflushed = |shard: &Shard| shard.core.unflushed_segments(VolumeId(0)) as u64;
+    assert_eq!(unflushed(&shard), SEGMENTS, "earlier attachments may have written anywhere");
+    assert!(shard.request(ClientOperation::Flush));
+    (0..SEGMENTS).for_each(|segment| shard.write_block(segment));
+    assert_eq!(unflushed(&shard), SEGMENTS);
+    shard.make_all_durable();
+    assert_eq!(unflushed(&shard), 0);
+
+    // This write has to wait for credit, and is then accepted without being durable.
+    (1..=3).for_each(|node| shard.send(NodeId(node), Message::Positions(Positions::default())));
+    shard.write_block(5);
+    assert_eq!((unflushed(&shard), shard.unanswered.len()), (1, 0));
+    (1..=3).for_each(|node| shard.report(NodeId(node), Vec::new()));
+    for (node, position) in shard.unanswered.clone() {
+        shard.report(node, vec![Position { durable: Seq(1), ..position }]);
+    }
+    assert_eq!((unflushed(&shard), shard.done.len()), (1, 1));
+    assert!(!shard.request(ClientOperation::Flush));
+    shard.make_all_durable();
+    assert_eq!((unflushed(&shard), shard.done.len()), (0, 1));
+}
+
+#[test]
+fn flushes_with_nothing_to_do_keep_writes_synced_early() {
+    let mut shard = Shard::new(&budget(), 1);
+    for _ in 0..10 {
+        shard.write_block(0);
+        shard.make_all_durable();
+        assert!(shard.request(ClientOperation::Flush));
+    }
+    assert_eq!(shard.syncs, 3 * 6, "each node is asked with all but the first four writes");
 }

@@ -11,6 +11,7 @@ const LEARNED_AFTER: u8 = 4;
 pub(super) struct FlushHabit {
     has_unflushed: bool,
     in_a_row: u8,
+    flushes_seen: u64,
 }
 
 impl FlushHabit {
@@ -22,8 +23,10 @@ impl FlushHabit {
         self.in_a_row >= LEARNED_AFTER
     }
 
-    /// A flush without a write says nothing, because a volume sends its flushes to all segments that it has changed.
-    pub(super) fn flushes(&mut self) {
-        self.in_a_row = self.in_a_row.saturating_add(std::mem::take(&mut self.has_unflushed).into());
+    /// The volume has had this many flushes. One without a write says nothing, because it may be for another segment.
+    pub(super) fn flushes(&mut self, count: u64) {
+        if std::mem::replace(&mut self.flushes_seen, count) < count {
+            self.in_a_row = self.in_a_row.saturating_add(std::mem::take(&mut self.has_unflushed).into());
+        }
     }
 }

@@ -19,6 +19,16 @@ impl Segment {
         }
     }
 
+    /// Whether a flush would succeed at once, now and until the next change is submitted.
+    pub fn is_flushed(&self) -> bool {
+        self.phase == Phase::Running && self.waiting.is_empty() && self.durable == self.log.last()
+    }
+
+    /// Says before a change how many flushes the volume has had, including those that this segment was spared.
+    pub fn note_flushes(&mut self, count: u64) {
+        self.flush_habit.flushes(count);
+    }
+
     /// Takes back the chosen requests that have not started, and returns their tokens. The others complete as usual.
     pub fn withdraw(
         &mut self,
@@ -79,7 +89,6 @@ impl Segment {
                 None
             }
             Request::Flush => {
-                self.flush_habit.flushes();
                 self.await_durable(self.committed, token, links);
                 None
             }

@@ -1,16 +1,17 @@
 //! When voters are asked to sync a write that nobody has flushed yet.
 
-use crate::support::{Sent, at, position, report, running, write_zeros};
-use quoin_replication::writer::{Request, Token};
+use crate::support::{Sent, position, report, running, write_zeros};
 
 /// Sends a write for each `w` and a flush for each `f`. Returns them, with a `W` for each write that came with a sync.
 fn synced_early(requests: &str) -> String {
     let links = &mut Sent::default();
     let mut segment = running(links, 1, &report(&[], 0), 1 << 20);
     let mut seq = 0;
+    let mut flushes = 0;
     let send = |(token, request): (u64, char)| {
         if request == 'f' {
-            segment.submit(Token(token), Request::Flush, at(2), links);
+            flushes += 1;
+            segment.note_flushes(flushes);
             return request;
         }
         (seq, links.syncs) = (seq + 1, 0);
