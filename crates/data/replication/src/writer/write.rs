@@ -164,7 +164,7 @@ impl Segment {
         for index in 0..self.voters.len() {
             self.pump(index, now, links);
         }
-        if durable || self.flush_habit.writes() {
+        if durable || self.flush_habit.writes(seq == self.committed.next()) {
             self.request_sync(links);
         }
     }

@@ -3,6 +3,7 @@
 use crate::support::{Sent, position, report, running, write_zeros};
 
 /// Sends a write for each `w` and a flush for each `f`. Returns them, with a `W` for each write that came with a sync.
+/// `c` and `C` are writes that are still unanswered when the next one comes.
 fn synced_early(requests: &str) -> String {
     let links = &mut Sent::default();
     let mut segment = running(links, 1, &report(&[], 0), 1 << 20);
@@ -17,8 +18,10 @@ fn synced_early(requests: &str) -> String {
         (seq, links.syncs) = (seq + 1, 0);
         write_zeros(&mut segment, links, token);
         let is_synced = links.syncs == 3;
-        (0..3).for_each(|replica| position(&mut segment, links, replica, seq, seq));
-        if is_synced { 'W' } else { 'w' }
+        if request == 'w' {
+            (0..3).for_each(|replica| position(&mut segment, links, replica, seq, seq));
+        }
+        if is_synced { request.to_ascii_uppercase() } else { request }
     };
     (0..).zip(requests.chars()).map(send).collect()
 }
@@ -28,4 +31,18 @@ fn writes_are_synced_at_once_while_each_is_flushed() {
     for expected in ["wfwfwfwfWfWffWf", "wfwfwfwfWwwfwfwfwfWf", "wwfwwfwwfwwfwwfwwf", "ffffffwfwf"] {
         assert_eq!(synced_early(&expected.to_lowercase()), expected);
     }
+}
+
+#[test]
+fn several_committers_may_interleave_in_any_way() {
+    for expected in ["fcccwffffcccWffCfCWffffCCCW", "fcwffcwffcWffCWcccw", "fcwfcwfcwfcwfcwfcwf"] {
+        assert_eq!(synced_early(&expected.to_lowercase()), expected);
+    }
+}
+
+#[test]
+fn one_client_is_not_taken_for_several() {
+    let pairs = "wwff".repeat(10);
+    assert_eq!(synced_early(&pairs), pairs);
+    assert!(synced_early(&format!("fcccwffff{pairs}{pairs}")).ends_with(&pairs));
 }
