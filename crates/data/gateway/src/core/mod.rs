@@ -106,6 +106,8 @@ pub struct Core {
     /// The volumes that may have something in flight. The others get a tick only at `tick_all_at`.
     awake: BTreeSet<VolumeId>,
     tick_all_at: Moment,
+    /// The volumes that may have a use for more credit.
+    backlogged: BTreeSet<VolumeId>,
     /// The volumes whose replicas on a node have just promised their epoch. They do not wait for the next heartbeat.
     lack_leases: BTreeSet<(NodeId, VolumeId)>,
     heartbeat_at: Moment,
@@ -139,6 +141,7 @@ impl Core {
             view: LastView::default(),
             awake: BTreeSet::new(),
             tick_all_at: Moment::ZERO,
+            backlogged: BTreeSet::new(),
             lack_leases: BTreeSet::new(),
             heartbeat_at: Moment::ZERO,
             busy: false,
@@ -601,7 +604,7 @@ impl Core {
     }
 
     fn credit_changed(&mut self, node: NodeId, now: Moment) {
-        for id in Vec::from_iter(self.awake.iter().copied()) {
+        for id in std::mem::take(&mut self.backlogged) {
             if let Some(volume) = self.volumes.get_mut(&id) {
                 volume.credit_changed(node, now, &mut self.links);
             }
@@ -642,6 +645,9 @@ impl Core {
         if !volume.is_idle() {
             self.awake.insert(id);
         }
+        if volume.has_backlog() {
+            self.backlogged.insert(id);
+        }
         if volume.is_lossy() && !was_lossy && !volume.attachment().purpose.is_steward() {
             self.outputs.push(Output::Lossy(id));
         }
@@ -671,6 +677,7 @@ impl Core {
             self.close_source(id, source);
         }
         self.awake.remove(&id);
+        self.backlogged.remove(&id);
         self.links.accounts.remove(&id);
         for replica in volume.replicas() {
             self.routes.remove(&replica);

@@ -184,6 +184,8 @@ pub(super) struct Volume {
     /// Segments that are not idle, besides dirty ones. A volume may have thousands of segments, and few are in use at a
     /// time.
     active: BTreeSet<usize>,
+    /// Segments that may have a use for more credit, which comes with nearly every answer.
+    backlogged: BTreeSet<usize>,
     /// When all segments are due for a tick, idle ones too.
     tick_all_at: Moment,
     in_flight_bytes: usize,
@@ -233,6 +235,7 @@ impl Volume {
             loss_recorded: false,
             dirty: BTreeSet::new(),
             active: BTreeSet::new(),
+            backlogged: BTreeSet::new(),
             tick_all_at: now,
             in_flight_bytes: 0,
             completions: Vec::new(),
@@ -399,7 +402,14 @@ impl Volume {
     }
 
     pub(super) fn credit_changed(&mut self, node: NodeId, now: Moment, links: &mut LinkTable) {
-        self.for_active(|segment| segment.on_credit(node, now, links));
+        while let Some(index) = self.backlogged.pop_first() {
+            self.segments[index].on_credit(node, now, links);
+            self.dirty.insert(index);
+        }
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlogged.is_empty()
     }
 
     pub(super) fn tick(&mut self, now: Moment, links: &mut LinkTable) {
@@ -408,17 +418,12 @@ impl Volume {
             self.active.extend(0..self.segments.len());
             self.segments.iter_mut().for_each(Segment::compact);
         }
-        self.for_active(|segment| segment.tick(now, links));
+        self.active.iter().for_each(|index| self.segments[*index].tick(now, links));
+        self.dirty.extend(&self.active);
         self.tick_source(now, links);
         if self.attachment.purpose.is_steward() && !self.exclusive {
             self.exclusive = self.segments.iter().all(|segment| segment.is_exclusive(now));
         }
-    }
-
-    /// Calls a function for the active segments. It must have no effect on idle ones.
-    fn for_active(&mut self, mut event: impl FnMut(&mut Segment)) {
-        self.active.iter().for_each(|index| event(&mut self.segments[*index]));
-        self.dirty.extend(&self.active);
     }
 
     pub(super) fn with_segment(
@@ -510,6 +515,9 @@ impl Volume {
             self.completions = completions;
             self.continue_long(now, links);
             self.flushes.after_event(index, &self.segments[index]);
+            if self.segments[index].has_backlog() {
+                self.backlogged.insert(index);
+            }
             if self.segments[index].is_idle() {
                 self.active.remove(&index);
             } else {

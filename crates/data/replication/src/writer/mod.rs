@@ -503,6 +503,13 @@ impl Segment {
         }
     }
 
+    /// Whether a request waits to start, or a write to be sent. Otherwise [`Segment::on_credit`] does nothing.
+    pub fn has_backlog(&self) -> bool {
+        !self.waiting.is_empty()
+            || !self.waiting_reads.is_empty()
+            || self.voters.iter().filter_map(Voter::stream).any(|stream| stream.sent() < self.log.last())
+    }
+
     /// W5: a node has granted more credit.
     pub fn on_credit(&mut self, node: NodeId, now: Moment, links: &mut dyn Links) {
         for index in self.voters_at(node) {
