@@ -197,11 +197,15 @@ impl LinkTable {
         self.queued.push(Output::Send(node, without_data.map_or(message, Message::WriteZeros)));
     }
 
+    pub(super) fn queued_count(&self) -> usize {
+        self.queued.len() + self.to_sync.len()
+    }
+
     /// Takes the queued messages.
     pub(super) fn take(&mut self, outputs: &mut Vec<Output>) {
-        for node in std::mem::take(&mut self.to_sync) {
-            self.push(node, Message::Sync);
-        }
+        let mut to_sync = std::mem::take(&mut self.to_sync);
+        to_sync.drain(..).for_each(|node| self.push(node, Message::Sync));
+        self.to_sync = to_sync;
         outputs.append(&mut self.queued);
     }
 

@@ -545,8 +545,16 @@ impl Core {
 
     /// Takes what the shell must do, in order.
     pub fn outputs(&mut self) -> Vec<Output> {
-        self.links.take(&mut self.outputs);
-        std::mem::take(&mut self.outputs)
+        let mut outputs = Vec::new();
+        self.outputs_into(&mut outputs);
+        outputs
+    }
+
+    /// Appends the same to a vector that the shell uses again and again.
+    pub fn outputs_into(&mut self, outputs: &mut Vec<Output>) {
+        outputs.reserve(self.outputs.len() + self.links.queued_count());
+        outputs.append(&mut self.outputs);
+        self.links.take(outputs);
     }
 
     /// R2: requests leases, and notices silent nodes.
@@ -656,7 +664,9 @@ impl Core {
         let (is_fenced, attachment, orders) =
             (volume.is_fenced(), volume.attachment(), volume.source_orders());
         let has_orders = !orders.is_empty();
-        self.pass_source_orders(id, attachment.epoch, orders, now);
+        if has_orders {
+            self.pass_source_orders(id, attachment.epoch, orders, now);
+        }
         if is_fenced {
             if !attachment.purpose.is_steward() {
                 self.outputs.push(Output::Fenced(id));

@@ -32,7 +32,7 @@ use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
 use super::report::{ReplicaStatus, SegmentStatus, VolumeReport};
 use super::snapshots::Snapshots;
 use super::status::{About, Question};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use quoin_replication::Timing;
 use quoin_replication::reader::{SizedSnapshot, SnapshotRef};
 use quoin_replication::writer::{
@@ -822,11 +822,16 @@ impl Volume {
                 self.piece_done(request, outcome.map(drop));
             }
             Part::Read { request, at, from, length } => {
-                let outcome = outcome.map(|stored| self.decrypt(at - from, stored));
-                if let (Ok(data), Some(open)) = (&outcome, self.requests.get_mut(&request)) {
-                    open.data.push((at, data.slice(from as usize..(from + length) as usize)));
-                }
-                self.piece_done(request, outcome.map(drop));
+                let outcome = outcome.map(|stored| {
+                    // Unlike a slice, this allocates nothing if all of the data is wanted.
+                    let mut data = self.decrypt(at - from, stored);
+                    data.advance(from as usize);
+                    data.truncate(length as usize);
+                    if let Some(open) = self.requests.get_mut(&request) {
+                        open.data.push((at, data));
+                    }
+                });
+                self.piece_done(request, outcome);
             }
             Part::Modify { request, change } => self.block_was_read(request, &change, outcome, now, links),
         }
