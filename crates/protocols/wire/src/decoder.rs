@@ -7,7 +7,7 @@ use crate::frame::{
 use crate::message::Message;
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Data up to this size is copied out of the read buffer.
+/// Data up to this size is copied out of the read buffer, which can then be reused at once. Larger data shares it.
 const COPY_BYTES_MAX: usize = 16 * 1024;
 
 /// Decodes frames from the bytes of a connection.
@@ -108,9 +108,20 @@ impl Decoder {
     }
 
     fn whole(&mut self, lengths: &Lengths, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
-        let Some(head) = self.head(lengths, lengths.data_bytes, input)? else { return Ok(None) };
-        let data = take_data(input, head.data_bytes);
-        head.with_data(data).map(Some)
+        if lengths.data_bytes > COPY_BYTES_MAX {
+            let Some(head) = self.head(lengths, lengths.data_bytes, input)? else { return Ok(None) };
+            let data = input.split_to(head.data_bytes).freeze();
+            return head.with_data(data).map(Some);
+        }
+        let Some(head_bytes) = self.verify(lengths, lengths.data_bytes, input)? else { return Ok(None) };
+        let end = head_bytes + lengths.data_bytes;
+        let data = match lengths.data_bytes {
+            0 => Bytes::new(),
+            _ => Bytes::copy_from_slice(&input[head_bytes..end]),
+        };
+        let message = get_message(input[4], Fields::new(&input[HEADER_BYTES..head_bytes]), data);
+        input.advance(end);
+        message.map(Some)
     }
 
     /// Takes the head, once it and `behind` more bytes have arrived.
@@ -120,22 +131,34 @@ impl Decoder {
         behind: usize,
         input: &mut BytesMut,
     ) -> Result<Option<Head>, FrameError> {
+        let Some(head_bytes) = self.verify(lengths, behind, input)? else { return Ok(None) };
+        let mut head = input.split_to(head_bytes);
+        let kind = head[4];
+        head.advance(HEADER_BYTES);
+        let Lengths { data_bytes, lent, .. } = *lengths;
+        Ok(Some(Head { kind, meta: head.freeze(), data_bytes, lent }))
+    }
+
+    /// Checks the head and returns its length, once it and `behind` more bytes have arrived. This erases its checksum.
+    fn verify(
+        &mut self,
+        lengths: &Lengths,
+        behind: usize,
+        input: &mut [u8],
+    ) -> Result<Option<usize>, FrameError> {
         let head_bytes = HEADER_BYTES + lengths.meta_bytes;
         self.needed = head_bytes + behind;
         if input.len() < self.needed {
             return Ok(None);
         }
         self.needed = 0;
-        let mut head = input.split_to(head_bytes);
+        let head = &mut input[..head_bytes];
         let checksum = u32::from_le_bytes([head[16], head[17], head[18], head[19]]);
         head[16..20].fill(0);
-        if crc32fast::hash(&head) != checksum {
+        if crc32fast::hash(head) != checksum {
             return Err(FrameError::Checksum);
         }
-        let kind = head[4];
-        head.advance(HEADER_BYTES);
-        let Lengths { data_bytes, lent, .. } = *lengths;
-        Ok(Some(Head { kind, meta: head.freeze(), data_bytes, lent }))
+        Ok(Some(head_bytes))
     }
 }
 
@@ -155,7 +178,7 @@ impl Head {
         if self.data_bytes > 0 {
             return Err(FrameError::Value("amount of data"));
         }
-        Fields::new(self.meta).list(8, Fields::u64)
+        Fields::new(&self.meta).list(8, Fields::u64)
     }
 
     /// The message, with its data. Panics if `data` is not as long as the header says.
@@ -164,17 +187,6 @@ impl Head {
     /// [`FrameError`]: the connection must be closed.
     pub fn with_data(self, data: Bytes) -> Result<Message, FrameError> {
         assert_eq!(data.len(), self.data_bytes, "a frame's data");
-        get_message(self.kind, Fields::new(self.meta), data)
-    }
-}
-
-/// Copies small data, so that the read buffer can be reused at once. Large data is shared with it.
-fn take_data(input: &mut BytesMut, bytes: usize) -> Bytes {
-    if bytes <= COPY_BYTES_MAX {
-        let data = Bytes::copy_from_slice(&input[..bytes]);
-        input.advance(bytes);
-        data
-    } else {
-        input.split_to(bytes).freeze()
+        get_message(self.kind, Fields::new(&self.meta), data)
     }
 }

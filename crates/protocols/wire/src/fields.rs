@@ -2,7 +2,7 @@
 
 use crate::frame::FrameError;
 use crate::message::{EpochStart, LeaseHolder, NodeTimes, Point, Refusal, SnapshotPoint, Source};
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use quoin_types::limits::LAYERS_MAX;
 use quoin_types::{Epoch, Generation, InstanceId, NodeId, ReplicaId, Seq, SnapshotId, Version};
 
@@ -12,12 +12,12 @@ const LIST_MAX: usize = 65_536;
 /// Stands for the version of an extent whose map entry is damaged. No write ever gets this number.
 const VERSION_UNKNOWN: Version = Seq(u64::MAX);
 
-pub(crate) struct Fields {
-    meta: Bytes,
+pub(crate) struct Fields<'a> {
+    meta: &'a [u8],
 }
 
-impl Fields {
-    pub(crate) fn new(meta: Bytes) -> Self {
+impl<'a> Fields<'a> {
+    pub(crate) fn new(meta: &'a [u8]) -> Self {
         Self { meta }
     }
 
@@ -101,7 +101,11 @@ impl Fields {
         if count > LIST_MAX || count.saturating_mul(entry_bytes) > self.meta.remaining() {
             return Err(FrameError::Short);
         }
-        (0..count).map(|_| entry(self)).collect()
+        let mut entries = Vec::with_capacity(count);
+        for _ in 0..count {
+            entries.push(entry(self)?);
+        }
+        Ok(entries)
     }
 
     pub(crate) fn history(&mut self) -> Result<Vec<EpochStart>, FrameError> {
@@ -130,10 +134,9 @@ impl Fields {
 
     pub(crate) fn text(&mut self) -> Result<String, FrameError> {
         let length = usize::from(self.u16()?);
-        if length > self.meta.remaining() {
-            return Err(FrameError::Short);
-        }
-        String::from_utf8(self.meta.split_to(length).into()).map_err(|_| FrameError::Value("text"))
+        let (text, rest) = self.meta.split_at_checked(length).ok_or(FrameError::Short)?;
+        self.meta = rest;
+        String::from_utf8(text.to_vec()).map_err(|_| FrameError::Value("text"))
     }
 
     pub(crate) fn source(&mut self) -> Result<Source, FrameError> {
@@ -170,6 +173,11 @@ impl Fields {
 }
 
 pub(crate) trait PutFields: BufMut {
+    /// Several numbers in one step, which is cheaper for the messages that every request causes.
+    fn numbers<const N: usize>(&mut self, numbers: [u64; N]) {
+        self.put_slice(numbers.map(u64::to_le_bytes).as_flattened());
+    }
+
     fn flag(&mut self, flag: bool) {
         self.put_u8(u8::from(flag));
     }

@@ -328,10 +328,7 @@ fn put_start_epoch(start: &StartEpoch, out: &mut BytesMut) -> u8 {
 }
 
 fn put_write(write: &Write, out: &mut BytesMut) -> (u8, Bytes) {
-    out.put_u64_le(write.replica.0);
-    out.put_u64_le(write.epoch.0);
-    out.put_u64_le(write.seq.0);
-    out.put_u64_le(write.offset);
+    out.numbers([write.replica.0, write.epoch.0, write.seq.0, write.offset]);
     out.list(&write.checksums, |out, sum| out.put_u32_le(*sum));
     (kind::WRITE, write.data.clone())
 }
@@ -363,14 +360,10 @@ fn put_snapshot(snapshot: &Snapshot, out: &mut BytesMut) -> u8 {
 }
 
 fn put_positions(positions: &Positions, out: &mut BytesMut) -> u8 {
-    out.put_u64_le(positions.credit);
-    out.put_u64_le(positions.used);
+    out.numbers([positions.credit, positions.used]);
     out.flag(positions.full);
     out.list(&positions.replicas, |out, position| {
-        out.put_u64_le(position.replica.0);
-        out.put_u64_le(position.epoch.0);
-        out.put_u64_le(position.accepted.0);
-        out.put_u64_le(position.durable.0);
+        out.numbers([position.replica.0, position.epoch.0, position.accepted.0, position.durable.0]);
     });
     // The entries above have a fixed size, so what came later follows them all.
     if positions.replicas.iter().any(|position| position.times.is_some()) {
@@ -380,18 +373,13 @@ fn put_positions(positions: &Positions, out: &mut BytesMut) -> u8 {
 }
 
 fn put_read(read: &Read, out: &mut BytesMut) -> u8 {
-    out.put_u64_le(read.id);
-    out.put_u64_le(read.replica.0);
-    out.put_u64_le(read.epoch.0);
-    out.put_u64_le(read.after.0);
-    out.put_u64_le(read.offset);
+    out.numbers([read.id, read.replica.0, read.epoch.0, read.after.0, read.offset]);
     out.put_u32_le(read.length);
     kind::READ
 }
 
 fn put_read_reply(reply: &ReadReply, out: &mut BytesMut) -> Bytes {
-    out.put_u64_le(reply.id);
-    out.put_u64_le(reply.replica.0);
+    out.numbers([reply.id, reply.replica.0]);
     let mut data = Bytes::new();
     match &reply.result {
         ReadResult::Data { checksums, data: blocks } => {
