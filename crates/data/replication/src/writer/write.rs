@@ -164,6 +164,10 @@ impl Segment {
         for index in 0..self.voters.len() {
             self.pump(index, now, links);
         }
+        // Spare writes make way now. Otherwise, while a voter is away, each write would wait for the one before it.
+        if self.log.bytes() > self.config.retained_bytes_max {
+            self.trim();
+        }
         if durable || self.flush_habit.writes(seq == self.committed.next()) {
             self.request_sync(links);
         }

@@ -46,3 +46,16 @@ fn one_client_is_not_taken_for_several() {
     assert_eq!(synced_early(&pairs), pairs);
     assert!(synced_early(&format!("fcccwffff{pairs}{pairs}")).ends_with(&pairs));
 }
+
+#[test]
+fn writes_kept_for_a_stopped_voter_cause_no_waits_or_syncs() {
+    let links = &mut Sent::default();
+    // That is the memory for 16 of these writes.
+    let mut segment = running(links, 1, &report(&[], 0), 4096);
+    for seq in 1..=20 {
+        write_zeros(&mut segment, links, seq);
+        (0..2).for_each(|replica| position(&mut segment, links, replica, seq, seq));
+    }
+    (21..=28).for_each(|token| write_zeros(&mut segment, links, token));
+    assert_eq!((segment.next_seq().0, links.syncs, segment.retained_bytes()), (29, 0, 4096));
+}
