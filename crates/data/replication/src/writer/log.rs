@@ -6,6 +6,9 @@ use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Epoch, ReplicaId, Seq, SnapshotId};
 use quoin_wire::{Message, Snapshot, Write, Zero};
 use std::collections::VecDeque;
 
+/// How much is copied in one go. New memory is slow to touch, and all requests of the thread wait meanwhile.
+const COPY_STEP_BYTES: usize = 2 << 20;
+
 /// An operation that is replicated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
@@ -104,6 +107,10 @@ pub(crate) struct Log {
     bytes: u64,
     /// The entries up to here have memory of their own.
     copied: Seq,
+    /// Those up to here are to get it.
+    copy_to: Seq,
+    /// How much may be copied now. Each tick renews it, and each write adds its size, so that copying keeps up.
+    copy_allowance_bytes: usize,
     /// The last seq at the last call of [`Log::compact`].
     seen: Seq,
     /// W5: the credit for all entries there ever were.
@@ -130,6 +137,8 @@ impl Log {
             entries: VecDeque::new(),
             bytes: 0,
             copied: Seq::ZERO,
+            copy_to: Seq::ZERO,
+            copy_allowance_bytes: COPY_STEP_BYTES,
             seen: Seq::ZERO,
             credit: 0,
         }
@@ -160,17 +169,29 @@ impl Log {
     }
 
     /// Gives the writes up to `last` memory of their own. They arrive as slices, each of which keeps a larger buffer alive.
+    /// What exceeds the allowance is left for [`Log::continue_copying`].
     pub(crate) fn copy_through(&mut self, last: Seq) {
-        for seq in self.copied.next().max(self.floor).0..=last.0 {
-            if let Operation::Write { data, .. } = &mut self.entries[(seq - self.floor.0) as usize].operation
-            {
+        self.copy_to = self.copy_to.max(last);
+        while self.is_copying() && self.copy_allowance_bytes > 0 {
+            self.copied = self.copied.next().max(self.floor);
+            let index = (self.copied.0 - self.floor.0) as usize;
+            if let Operation::Write { data, .. } = &mut self.entries[index].operation {
+                self.copy_allowance_bytes = self.copy_allowance_bytes.saturating_sub(data.len());
                 *data = match is_zeros(data) {
                     true => quoin_wire::zeros(data.len() as u64),
                     false => Bytes::copy_from_slice(data),
                 };
             }
         }
-        self.copied = self.copied.max(last);
+    }
+
+    pub(crate) fn is_copying(&self) -> bool {
+        self.copied.next().max(self.floor) <= self.copy_to
+    }
+
+    pub(crate) fn continue_copying(&mut self) {
+        self.copy_allowance_bytes = COPY_STEP_BYTES;
+        self.copy_through(self.copy_to);
     }
 
     /// Copies the writes that were here at the last call already, and frees the room of former entries.
@@ -185,6 +206,8 @@ impl Log {
         let seq = self.next();
         let bytes_before = self.bytes;
         self.bytes += operation.memory_bytes() as u64;
+        self.copy_allowance_bytes =
+            (self.copy_allowance_bytes + operation.memory_bytes()).min(COPY_STEP_BYTES);
         self.credit += space;
         self.entries.push_back(Entry { operation, space, credit: self.credit, bytes_before });
         seq
@@ -287,6 +310,22 @@ mod tests {
             (log.credit_after(Seq(2)), log.credit_after(Seq(10)), log.credit_after(Seq(12))),
             (2, 2, 0)
         );
+    }
+
+    #[test]
+    fn a_backlog_is_copied_in_steps() {
+        let buffer = Bytes::from(vec![1; COPY_STEP_BYTES / 2]);
+        let mut log = Log::new(Seq(1));
+        for _ in 0..5 {
+            log.push(Operation::Write { offset: 0, checksums: Vec::new(), data: buffer.clone() }, 0);
+        }
+        log.copy_through(Seq(4));
+        log.copy_through(Seq(5));
+        assert_eq!((log.copied, log.is_copying()), (Seq(2), true));
+        log.continue_copying();
+        assert_eq!((log.copied, buffer.is_unique()), (Seq(4), false));
+        log.continue_copying();
+        assert!(buffer.is_unique() && !log.is_copying());
     }
 
     #[test]

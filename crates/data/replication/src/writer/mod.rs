@@ -407,6 +407,7 @@ impl Segment {
             || !self.waiting.is_empty()
             || !self.waiting_reads.is_empty()
             || self.committed < self.log.last()
+            || self.log.is_copying()
             || !matches!(self.phase, Phase::Running)
             || self.voters.iter().any(Voter::is_catching_up)
     }
@@ -582,6 +583,7 @@ impl Segment {
         self.tick_attach(now, links);
         self.tick_voters(now, links);
         self.tick_reads(now, links);
+        self.log.continue_copying();
         self.start_waiting(now, links);
     }
 
