@@ -143,12 +143,6 @@ impl Shard {
         self.request(ClientOperation::Write { offset: segment * SEGMENT_BYTES, data, durable: false });
     }
 
-    fn make_all_durable(&mut self) {
-        while let Some((node, position)) = self.unanswered.pop_front() {
-            self.report(node, vec![position]);
-        }
-    }
-
     /// Returns the buffer that the data is a slice of.
     fn write(&mut self, volume: u64, segment: u64) -> Bytes {
         let buffer = Bytes::from(vec![1; 2 * WRITE_BYTES]);
@@ -269,7 +263,7 @@ fn a_flush_goes_only_to_segments_with_writes_that_are_not_durable() {
     assert!(shard.request(ClientOperation::Flush));
     (0..SEGMENTS).for_each(|segment| shard.write_block(segment));
     assert_eq!(unflushed(&shard), SEGMENTS);
-    shard.make_all_durable();
+    shard.answer();
     assert_eq!(unflushed(&shard), 0);
 
     // This write has to wait for credit, and is then accepted without being durable.
@@ -282,7 +276,7 @@ fn a_flush_goes_only_to_segments_with_writes_that_are_not_durable() {
     }
     assert_eq!((unflushed(&shard), shard.done.len()), (1, 1));
     assert!(!shard.request(ClientOperation::Flush));
-    shard.make_all_durable();
+    shard.answer();
     assert_eq!((unflushed(&shard), shard.done.len()), (0, 1));
 }
 
@@ -291,7 +285,7 @@ fn flushes_with_nothing_to_do_keep_writes_synced_early() {
     let mut shard = Shard::new(&budget(), 1);
     for _ in 0..10 {
         shard.write_block(0);
-        shard.make_all_durable();
+        shard.answer();
         assert!(shard.request(ClientOperation::Flush));
     }
     assert_eq!(shard.syncs, 3 * 6, "each node is asked with all but the first four writes");
