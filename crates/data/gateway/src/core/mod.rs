@@ -244,7 +244,7 @@ impl Core {
     /// Otherwise its initiator could leave a write here and return to the former gateway, and that write would later
     /// undo newer ones.
     pub fn is_sole_writer(&self, id: VolumeId) -> bool {
-        self.volumes.get(&id).is_some_and(|volume| volume.is_sole_writer)
+        self.volumes.get(&id).is_some_and(|volume| volume.is_sole_writer())
     }
 
     /// The size of an attached volume, in bytes.

@@ -1,5 +1,6 @@
 //! One attached volume: cuts clients' requests into pieces, and applies those to its segments.
 
+mod agenda;
 mod delayed;
 mod encryption;
 mod figures;
@@ -10,6 +11,7 @@ mod retained;
 mod source;
 mod withdraw;
 
+use agenda::Agenda;
 use delayed::{Delayed, DelayedChange};
 use encryption::Keys;
 pub use encryption::{Encryption, SourceKey};
@@ -141,6 +143,41 @@ enum Part {
     Modify { request: u64, change: PartialChange },
 }
 
+/// Clients' requests, from their beginning until the core takes their answers.
+#[derive(Debug, Default)]
+struct Requests {
+    /// By a number that rises in the order of arrival.
+    open: HashMap<u64, OpenRequest>,
+    next_request: u64,
+    /// What segments have yet to complete. Invariant: each belongs to an open request.
+    parts: HashMap<Token, Part>,
+    next_token: u64,
+    /// The memory of the open requests.
+    in_flight_bytes: usize,
+    replies: Vec<(Ticket, Result<Reply, Failure>)>,
+}
+
+/// How far the attachment has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// No segment serves yet (attach, step 6).
+    Attaching,
+    Serving,
+    /// It has new segments, which do not serve yet. The others go on.
+    Growing,
+    /// It has ended, and the core is about to forget it.
+    Fenced,
+}
+
+/// A2: what is known about accepted writes that may be missing. Neither fact is ever taken back.
+#[derive(Debug, Default)]
+struct Loss {
+    /// A segment has found that some may be, and a client may have been told.
+    is_found: bool,
+    /// The cluster managers have recorded it.
+    is_recorded: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Volume {
     spec: VolumeSpec,
@@ -151,10 +188,7 @@ pub(super) struct Volume {
     segments: Vec<Segment>,
     /// Clients' requests that have not begun.
     pub(super) throttle: Throttle,
-    requests: HashMap<u64, OpenRequest>,
-    next_request: u64,
-    parts: HashMap<Token, Part>,
-    next_token: u64,
+    requests: Requests,
     /// Blocks (segment, byte offset) that are being changed in part.
     modifying: BTreeSet<(usize, u64)>,
     delayed: VecDeque<Delayed>,
@@ -169,29 +203,13 @@ pub(super) struct Volume {
     /// `None` unless it is encrypted.
     keys: Option<Box<Keys>>,
     trim: Trim,
-    serving: bool,
-    /// Whether it has ever been `serving`. Growth does not end that: no earlier attachment writes to new segments.
-    pub(super) is_sole_writer: bool,
-    fenced: bool,
+    stage: Stage,
     /// See [`VolumeReport::exclusive`].
     exclusive: bool,
-    /// Whether accepted writes may be missing (rule A2). It stays set, because a client may have been told.
-    lossy: bool,
-    /// Whether the cluster managers have recorded that.
-    loss_recorded: bool,
-    /// Segments whose completions have to be collected.
-    dirty: BTreeSet<usize>,
-    /// Segments that are not idle, besides dirty ones. A volume may have thousands of segments, and few are in use at a
-    /// time.
-    active: BTreeSet<usize>,
-    /// Segments that may have a use for more credit, which comes with nearly every answer.
-    backlogged: BTreeSet<usize>,
-    /// When all segments are due for a tick, idle ones too.
-    tick_all_at: Moment,
-    in_flight_bytes: usize,
+    loss: Loss,
+    agenda: Agenda,
     /// Empty between events. It is kept for its memory.
     completions: Vec<Completion>,
-    replies: Vec<(Ticket, Result<Reply, Failure>)>,
     meter: Box<Meter>,
 }
 
@@ -214,10 +232,7 @@ impl Volume {
             retained_bytes_max,
             timing,
             segments: Vec::new(),
-            requests: HashMap::default(),
-            next_request: 0,
-            parts: HashMap::default(),
-            next_token: 0,
+            requests: Requests::default(),
             modifying: BTreeSet::new(),
             delayed: VecDeque::new(),
             long: LongRequests::default(),
@@ -227,19 +242,11 @@ impl Volume {
             source_orders: Vec::new(),
             filled: None,
             trim: Trim::default(),
-            serving: false,
-            is_sole_writer: false,
-            fenced: false,
+            stage: Stage::Attaching,
             exclusive: false,
-            lossy: false,
-            loss_recorded: false,
-            dirty: BTreeSet::new(),
-            active: BTreeSet::new(),
-            backlogged: BTreeSet::new(),
-            tick_all_at: now,
-            in_flight_bytes: 0,
+            loss: Loss::default(),
+            agenda: Agenda::new(now),
             completions: Vec::new(),
-            replies: Vec::new(),
             meter: Box::new(Meter::new(now)),
         };
         volume.add_segments(now);
@@ -260,21 +267,21 @@ impl Volume {
     }
 
     pub(super) fn in_flight_bytes(&self) -> usize {
-        self.in_flight_bytes + self.throttle.queued_bytes()
+        self.requests.in_flight_bytes + self.throttle.queued_bytes()
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        !self.requests.is_empty()
+        !self.requests.open.is_empty()
             || self.snapshots.pauses.is_waiting()
             || self.is_filling()
             || !self.throttle.is_empty()
-            || self.active.iter().any(|index| self.segments[*index].is_busy())
+            || self.agenda.active.iter().any(|index| self.segments[*index].is_busy())
     }
 
     /// Whether it needs ticks only every [`Timing::heartbeat`], and has no use for more credit.
     pub(super) fn is_idle(&self) -> bool {
         let awaits_leases_end = self.attachment.purpose.is_steward() && !self.exclusive;
-        self.active.is_empty() && !self.is_busy() && !awaits_leases_end
+        self.agenda.active.is_empty() && !self.is_busy() && !awaits_leases_end
     }
 
     pub(super) fn replicas(&self) -> impl Iterator<Item = ReplicaId> {
@@ -286,24 +293,29 @@ impl Volume {
     }
 
     pub(super) fn is_fenced(&self) -> bool {
-        self.fenced
+        self.stage == Stage::Fenced
+    }
+
+    /// Growth does not end this, because no earlier attachment writes to new segments.
+    pub(super) fn is_sole_writer(&self) -> bool {
+        matches!(self.stage, Stage::Serving | Stage::Growing) && !self.attachment.purpose.is_steward()
     }
 
     pub(super) fn is_lossy(&self) -> bool {
-        self.lossy
+        self.loss.is_found
     }
 
     /// Rule A2: the managers have recorded the loss, so the next gateway will know of it. Now this attachment may
     /// begin.
     pub(super) fn loss_is_recorded(&mut self) {
-        if !self.loss_recorded {
-            self.loss_recorded = true;
+        if !self.loss.is_recorded {
+            self.loss.is_recorded = true;
             self.segments.iter_mut().for_each(Segment::loss_is_recorded);
         }
     }
 
     pub(super) fn replies(&mut self) -> impl Iterator<Item = (Ticket, Result<Reply, Failure>)> {
-        self.replies.drain(..)
+        self.requests.replies.drain(..)
     }
 
     pub(super) fn leases_wanted(&self) -> impl Iterator<Item = (NodeId, (ReplicaId, Epoch))> {
@@ -366,7 +378,7 @@ impl Volume {
             segment.set_local(node, local);
             segment.set_disk_fault(node, links.disk_fault(node));
             segment.session_up(node, now, links);
-            self.dirty.insert(index);
+            self.agenda.dirty.insert(index);
         }
     }
 
@@ -381,14 +393,16 @@ impl Volume {
                 epoch: self.attachment.epoch,
                 instance: self.instance,
                 void: self.attachment.void,
-                records_loss: !self.loss_recorded,
+                records_loss: !self.loss.is_recorded,
                 retained_bytes_max: self.retained_bytes_max,
                 // Even the smallest segment has enough stripes for all voters.
                 stripe_bytes: STRIPE_BYTES.min(self.spec.segment_bytes / 16),
                 timing: self.timing,
             };
             self.segments.push(Segment::new(config, now));
-            self.serving = false;
+            if self.stage == Stage::Serving {
+                self.stage = Stage::Growing;
+            }
         }
     }
 
@@ -402,24 +416,24 @@ impl Volume {
     }
 
     pub(super) fn credit_changed(&mut self, node: NodeId, now: Moment, links: &mut LinkTable) {
-        while let Some(index) = self.backlogged.pop_first() {
+        while let Some(index) = self.agenda.backlogged.pop_first() {
             self.segments[index].on_credit(node, now, links);
-            self.dirty.insert(index);
+            self.agenda.dirty.insert(index);
         }
     }
 
     pub(super) fn has_backlog(&self) -> bool {
-        !self.backlogged.is_empty()
+        !self.agenda.backlogged.is_empty()
     }
 
     pub(super) fn tick(&mut self, now: Moment, links: &mut LinkTable) {
-        if now >= self.tick_all_at {
-            self.tick_all_at = now.next_multiple(self.timing.heartbeat);
-            self.active.extend(0..self.segments.len());
+        if now >= self.agenda.tick_all_at {
+            self.agenda.tick_all_at = now.next_multiple(self.timing.heartbeat);
+            self.agenda.active.extend(0..self.segments.len());
             self.segments.iter_mut().for_each(Segment::compact);
         }
-        self.active.iter().for_each(|index| self.segments[*index].tick(now, links));
-        self.dirty.extend(&self.active);
+        self.agenda.active.iter().for_each(|index| self.segments[*index].tick(now, links));
+        self.agenda.dirty.extend(&self.agenda.active);
         self.tick_source(now, links);
         if self.attachment.purpose.is_steward() && !self.exclusive {
             self.exclusive = self.segments.iter().all(|segment| segment.is_exclusive(now));
@@ -435,7 +449,7 @@ impl Volume {
     ) {
         if let Some(segment) = self.segments.get_mut(index) {
             event(segment, links);
-            self.dirty.insert(index);
+            self.agenda.dirty.insert(index);
         }
         self.allow_serving(now, links);
     }
@@ -450,8 +464,8 @@ impl Volume {
 
     /// Ends the attachment. Unanswered requests fail.
     pub(super) fn fence(&mut self) {
-        self.fenced = true;
-        self.replies.extend(self.throttle.clear().map(|ticket| (ticket, Err(Failure::Fenced))));
+        self.stage = Stage::Fenced;
+        self.requests.replies.extend(self.throttle.clear().map(|ticket| (ticket, Err(Failure::Fenced))));
         self.segments.iter_mut().for_each(Segment::fence);
         self.mark_all_dirty();
         let delayed: Vec<u64> = self.delayed.drain(..).map(|delayed| delayed.request).collect();
@@ -496,18 +510,18 @@ impl Volume {
             self.submit(ticket, operation, arrived, now, links);
         }
         self.continue_long(now, links);
-        while let Some(index) = self.dirty.pop_first() {
-            if self.segments[index].is_fenced() && !self.fenced {
+        while let Some(index) = self.agenda.dirty.pop_first() {
+            if self.segments[index].is_fenced() && !self.is_fenced() {
                 self.fence();
             }
             if self.segments[index].is_lossy() {
-                self.lossy = true;
+                self.loss.is_found = true;
                 self.attachment.unbroken_since = self.attachment.epoch;
             }
             links.account(self.spec.id).settle(index, &mut self.segments[index]);
             while let Some(waiting) = links.account(self.spec.id).next_waiting() {
                 self.segments[waiting].on_memory(now, links);
-                self.dirty.insert(waiting);
+                self.agenda.dirty.insert(waiting);
             }
             let mut completions = std::mem::take(&mut self.completions);
             completions.extend(self.segments[index].completions());
@@ -515,14 +529,7 @@ impl Volume {
             self.completions = completions;
             self.continue_long(now, links);
             self.flushes.after_event(index, &self.segments[index]);
-            if self.segments[index].has_backlog() {
-                self.backlogged.insert(index);
-            }
-            if self.segments[index].is_idle() {
-                self.active.remove(&index);
-            } else {
-                self.active.insert(index);
-            }
+            self.agenda.after_event(index, &self.segments[index]);
         }
         self.continue_trim(now, links);
         links.account(self.spec.id).in_flight.set(self.in_flight_bytes());
@@ -533,7 +540,7 @@ impl Volume {
     }
 
     fn mark_all_dirty(&mut self) {
-        self.dirty.extend(0..self.segments.len());
+        self.agenda.dirty.extend(0..self.segments.len());
     }
 
     /// Attach, step 6: requests are served once all segments are promised. A steward has only its own.
@@ -542,9 +549,9 @@ impl Volume {
         if is_steward && !self.is_filling() && !self.spec.trim {
             return;
         }
-        if !self.serving && self.segments.iter().all(Segment::is_promised) {
-            self.serving = true;
-            self.is_sole_writer = !is_steward;
+        let waits = matches!(self.stage, Stage::Attaching | Stage::Growing);
+        if waits && self.segments.iter().all(Segment::is_promised) {
+            self.stage = Stage::Serving;
             self.segments.iter_mut().for_each(|segment| segment.allow_serving(now, links));
             self.mark_all_dirty();
         }
@@ -559,10 +566,10 @@ impl Volume {
         links: &mut LinkTable,
     ) {
         self.meter.now = now;
-        let request = self.next_request;
-        self.next_request += 1;
+        let request = self.requests.next_request;
+        self.requests.next_request += 1;
         let memory_bytes = operation.memory_bytes();
-        self.in_flight_bytes += memory_bytes;
+        self.requests.in_flight_bytes += memory_bytes;
         // One more than the real pieces, so that the request cannot end before all of them have begun.
         let (data, status) = (Vec::new(), Vec::new());
         let open = OpenRequest {
@@ -578,7 +585,7 @@ impl Volume {
             memory_bytes,
             flushes_all: false,
         };
-        self.requests.insert(request, open);
+        self.requests.open.insert(request, open);
         self.note_client(now);
         match operation {
             ClientOperation::Read { offset, length } => {
@@ -666,7 +673,7 @@ impl Volume {
         links: &mut LinkTable,
     ) {
         for (index, since) in about.iter().copied().enumerate() {
-            if let Some(open) = self.requests.get_mut(&request) {
+            if let Some(open) = self.requests.open.get_mut(&request) {
                 open.status.push(Vec::new());
             }
             self.ask(
@@ -767,7 +774,7 @@ impl Volume {
     }
 
     fn begin_piece(&mut self, request: u64) {
-        if let Some(open) = self.requests.get_mut(&request) {
+        if let Some(open) = self.requests.open.get_mut(&request) {
             open.pieces += 1;
             self.long.in_flight += usize::from(open.is_long);
         }
@@ -784,7 +791,7 @@ impl Volume {
     ) -> Token {
         self.begin_piece(request);
         let token = self.send(segment, what, now, links);
-        self.parts.insert(token, part);
+        self.requests.parts.insert(token, part);
         token
     }
 
@@ -792,18 +799,18 @@ impl Volume {
     fn send(&mut self, segment: usize, what: Request, now: Moment, links: &mut LinkTable) -> Token {
         let token = self.new_token();
         self.segments[segment].submit(token, what, now, links);
-        self.dirty.insert(segment);
+        self.agenda.dirty.insert(segment);
         token
     }
 
     fn new_token(&mut self) -> Token {
-        self.next_token += 1;
-        Token(self.next_token)
+        self.requests.next_token += 1;
+        Token(self.requests.next_token)
     }
 
     fn completed(&mut self, completion: Completion, now: Moment, links: &mut LinkTable) {
         self.task_completed(&completion, now, links);
-        let Some(part) = self.parts.remove(&completion.token()) else { return };
+        let Some(part) = self.requests.parts.remove(&completion.token()) else { return };
         let outcome = match completion {
             Completion::Done(_) => Ok(Bytes::new()),
             Completion::Read(_, data) => Ok(data),
@@ -827,7 +834,7 @@ impl Volume {
                     let mut data = self.decrypt(at - from, stored);
                     data.advance(from as usize);
                     data.truncate(length as usize);
-                    if let Some(open) = self.requests.get_mut(&request) {
+                    if let Some(open) = self.requests.open.get_mut(&request) {
                         open.data.push((at, data));
                     }
                 });
@@ -839,14 +846,14 @@ impl Volume {
 
     fn status_arrived(&mut self, part: &Part, runs: Vec<BlockRun>) {
         let Part::Status { request, index, question, about, overlay } = part else { return };
-        if let Some(open) = self.requests.get_mut(request) {
+        if let Some(open) = self.requests.open.get_mut(request) {
             open.status[*index] = about.answer(question.extents(&overlay.apply(question, runs)));
         }
         self.piece_done(*request, Ok(()));
     }
 
     fn piece_done(&mut self, request: u64, outcome: Result<(), Failure>) {
-        let Some(open) = self.requests.get_mut(&request) else { return };
+        let Some(open) = self.requests.open.get_mut(&request) else { return };
         open.pieces -= 1;
         self.long.in_flight -= usize::from(open.is_long);
         self.ended(request, outcome.err());
@@ -855,21 +862,21 @@ impl Volume {
     /// Answers a request once none of its pieces is in flight or still to begin. Until then, only remembers the
     /// failure.
     fn ended(&mut self, request: u64, failure: Option<Failure>) {
-        let Some(open) = self.requests.get_mut(&request) else { return };
+        let Some(open) = self.requests.open.get_mut(&request) else { return };
         open.failure = open.failure.or(failure);
         if open.pieces > 0 || !open.has_begun {
             return;
         }
-        let Some(mut open) = self.requests.remove(&request) else { return };
-        self.in_flight_bytes -= open.memory_bytes;
-        if !self.fenced && !matches!(open.verdict, Some(Reply::Withdrawn)) {
+        let Some(mut open) = self.requests.open.remove(&request) else { return };
+        self.requests.in_flight_bytes -= open.memory_bytes;
+        if !self.is_fenced() && !matches!(open.verdict, Some(Reply::Withdrawn)) {
             match open.failure {
                 None => self.meter.answered(&open.arrival, self.source.is_some()),
                 Some(failure) => self.meter.failed(failure),
             }
         }
         if let Some(verdict) = open.verdict {
-            return self.replies.push((open.ticket, Ok(verdict)));
+            return self.requests.replies.push((open.ticket, Ok(verdict)));
         }
         // Only now: until a flush of all segments has succeeded, later ones must include those that only earlier
         // attachments changed.
@@ -883,7 +890,7 @@ impl Volume {
                 Ok(Reply::Read(open.data.into_iter().map(|(_, data)| data).collect()))
             }
         };
-        self.replies.push((open.ticket, reply));
+        self.requests.replies.push((open.ticket, reply));
     }
 
     pub(super) fn report(&self) -> VolumeReport {

@@ -12,8 +12,8 @@ const UNANSWERED_MAX: usize = 8;
 
 impl Volume {
     pub(in crate::core) fn tick_meter(&mut self, is_full: bool, now: Moment) {
-        let lacks_majority = !self.requests.is_empty()
-            && self.active.iter().any(|index| !self.segments[*index].is_available());
+        let lacks_majority = !self.requests.open.is_empty()
+            && self.agenda.active.iter().any(|index| !self.segments[*index].is_available());
         self.meter.tick(lacks_majority, is_full, now);
     }
 
@@ -23,7 +23,7 @@ impl Volume {
 
     pub(in crate::core) fn figures(&self, last: Duration, is_detailed: bool, now: Moment) -> VolumeFigures {
         let count = if is_detailed { UNANSWERED_MAX } else { 1 };
-        let begun = self.requests.values().map(|open| (open.arrival, false));
+        let begun = self.requests.open.values().map(|open| (open.arrival, false));
         let waiting = self.throttle.waiting().take(count);
         let waiting = waiting.map(|(operation, arrived)| (Arrival::new(operation, arrived, now), true));
         let mut oldest: Vec<(Arrival, bool)> = begun.chain(waiting).collect();
@@ -34,7 +34,7 @@ impl Volume {
         };
         VolumeFigures {
             volume: self.spec.id.0,
-            open_requests: (self.requests.len() + self.throttle.waiting().len()) as u64,
+            open_requests: (self.requests.open.len() + self.throttle.waiting().len()) as u64,
             unanswered: oldest.into_iter().take(count).map(message).collect(),
             unavailable: if self.segments.iter().all(Segment::is_available) {
                 String::new()

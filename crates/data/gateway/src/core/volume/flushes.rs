@@ -36,7 +36,7 @@ impl Volume {
 
     pub(super) fn flush(&mut self, request: u64, now: Moment, links: &mut LinkTable) {
         self.flushes.count += 1;
-        if let Some(open) = self.requests.get_mut(&request) {
+        if let Some(open) = self.requests.open.get_mut(&request) {
             open.flushes_all = !self.flushes.has_covered_all;
         }
         let mut from = 0;

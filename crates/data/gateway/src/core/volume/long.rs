@@ -101,7 +101,7 @@ impl Volume {
             }
             return;
         }
-        if let Some(open) = self.requests.get_mut(&request) {
+        if let Some(open) = self.requests.open.get_mut(&request) {
             (open.is_long, open.has_begun) = (true, false);
             self.long.in_flight += open.pieces;
         }
@@ -122,7 +122,7 @@ impl Volume {
         while self.long.in_flight < PIECES_MAX
             && let Some(Rest { request, sweep, mut range, durable }) = self.long.rests.pop_front()
         {
-            let has_failed = self.requests.get(&request).is_none_or(|open| open.failure.is_some());
+            let has_failed = self.requests.open.get(&request).is_none_or(|open| open.failure.is_some());
             let piece = match has_failed {
                 true => std::mem::replace(&mut range, 0..0),
                 false => take_piece(&mut range, self.piece_bytes(sweep)),
@@ -143,7 +143,7 @@ impl Volume {
 
     /// All pieces of a long request have begun, or the rest was cancelled.
     pub(super) fn all_has_begun(&mut self, request: u64, failure: Option<Failure>) {
-        if let Some(open) = self.requests.get_mut(&request) {
+        if let Some(open) = self.requests.open.get_mut(&request) {
             open.has_begun = true;
         }
         self.ended(request, failure);

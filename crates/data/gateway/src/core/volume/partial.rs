@@ -91,7 +91,7 @@ impl Volume {
         self.modifying.remove(&(change.segment, change.block));
         let at = self.bytes_of_volume(change.segment, change.block, 0).start;
         let outcome = outcome.map(|stored| self.decrypt(at, stored));
-        let wanted = self.requests.get_mut(&request).filter(|open| open.verdict.is_none());
+        let wanted = self.requests.open.get_mut(&request).filter(|open| open.verdict.is_none());
         if let (Ok(block), Some(open)) = (&outcome, wanted) {
             match change.apply(block) {
                 Err(at) => open.verdict = Some(Reply::Differs { at: at as u32 }),

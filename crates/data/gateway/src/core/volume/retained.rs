@@ -18,12 +18,12 @@ impl Volume {
     pub(super) fn continue_trim(&mut self, now: Moment, links: &mut LinkTable) {
         match self.trim {
             // As a steward has no clients, the only answer can be that to the trim.
-            Trim::InFlight => match self.replies.pop() {
+            Trim::InFlight => match self.requests.replies.pop() {
                 Some((_, Ok(_))) => self.trim = Trim::Done,
                 Some((_, Err(_))) => self.trim = Trim::NotBegun,
                 None => {}
             },
-            Trim::NotBegun if self.spec.trim && self.attachment.purpose.is_steward() && !self.fenced => {
+            Trim::NotBegun if self.spec.trim && self.attachment.purpose.is_steward() && !self.is_fenced() => {
                 self.trim = Trim::InFlight;
                 let all = ClientOperation::Trim { offset: 0, length: self.spec.size_bytes, durable: true };
                 self.submit(Ticket(0), all, now, now, links);

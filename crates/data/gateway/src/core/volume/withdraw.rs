@@ -19,9 +19,10 @@ impl Part {
 impl Volume {
     pub(in crate::core) fn withdraw(&mut self, ticket: Ticket, now: Moment, links: &mut LinkTable) {
         if self.throttle.withdraw(ticket) {
-            return self.replies.push((ticket, Ok(Reply::Withdrawn)));
+            return self.requests.replies.push((ticket, Ok(Reply::Withdrawn)));
         }
-        let Some((&request, open)) = self.requests.iter_mut().find(|(_, open)| open.ticket == ticket) else {
+        let Some((&request, open)) = self.requests.open.iter_mut().find(|(_, open)| open.ticket == ticket)
+        else {
             return;
         };
         open.verdict = Some(Reply::Withdrawn);
@@ -38,15 +39,16 @@ impl Volume {
 
     /// Returns the pieces that the segments gave back.
     fn withdraw_from_segments(&mut self, request: u64, now: Moment, links: &mut LinkTable) -> Vec<Token> {
-        self.dirty.extend(&self.active);
-        let is_chosen = |token| self.parts.get(&token).is_some_and(|part| part.request() == request);
+        self.agenda.dirty.extend(&self.agenda.active);
+        let is_chosen = |token| self.requests.parts.get(&token).is_some_and(|part| part.request() == request);
         let tokens: Vec<_> = self
+            .agenda
             .dirty
             .iter()
             .flat_map(|index| self.segments[*index].withdraw(is_chosen, now, links))
             .collect();
         for token in &tokens {
-            if let Some(Part::Modify { change, .. }) = self.parts.remove(token) {
+            if let Some(Part::Modify { change, .. }) = self.requests.parts.remove(token) {
                 self.modifying.remove(&(change.segment, change.block));
             }
         }

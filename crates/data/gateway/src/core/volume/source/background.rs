@@ -215,7 +215,7 @@ impl Volume {
     /// Sweeps on, until it has to wait or has taken long enough.
     pub(super) fn continue_filling(&mut self, now: Moment, links: &mut LinkTable) {
         let (is_wanted, pause) =
-            (self.is_filling() && !self.fenced && !self.awaits_keys(), self.timing.unanswered_max);
+            (self.is_filling() && !self.is_fenced() && !self.awaits_keys(), self.timing.unanswered_max);
         let Some(source) = self.source.as_mut().filter(|_| is_wanted) else { return };
         let background = &mut source.background;
         if !std::mem::take(&mut background.is_due)

@@ -15,7 +15,7 @@ const FETCHING_MAX: usize = 64;
 impl Volume {
     /// Fills the extents that a client has just read from a backup, while the mover still has them.
     pub(super) fn fill_after_read(&mut self, extents: Range<u64>, now: Moment, links: &mut LinkTable) {
-        let is_wanted = self.is_filling() && !self.fenced;
+        let is_wanted = self.is_filling() && !self.is_fenced();
         for extent in extents {
             let Some(source) = self.source.as_ref().filter(|source| is_wanted && source.spec.is_backup)
             else {

@@ -148,7 +148,7 @@ impl Volume {
         now: Moment,
         links: &mut LinkTable,
     ) {
-        let Some(open) = self.requests.get_mut(&request) else { return };
+        let Some(open) = self.requests.open.get_mut(&request) else { return };
         for part in data {
             let (from, to) = (wanted.start.max(at), wanted.end.min(at + part.len() as u64));
             if from < to {
