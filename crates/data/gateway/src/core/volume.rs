@@ -1,4 +1,5 @@
-//! One attached volume: cuts clients' requests into pieces, and applies those to its segments.
+//! One attached volume: its state, its segments, and what follows from each event. [`operations`] and [`requests`] serve
+//! its clients.
 
 mod agenda;
 mod delayed;
@@ -6,9 +7,13 @@ mod encryption;
 mod figures;
 mod flushes;
 mod long;
+mod operations;
 mod partial;
+mod report;
+mod requests;
 mod retained;
 mod source;
+mod spec;
 mod withdraw;
 
 use agenda::Agenda;
@@ -16,146 +21,30 @@ use delayed::{Delayed, DelayedChange};
 use encryption::Keys;
 pub use encryption::{Encryption, SourceKey};
 use flushes::Flushes;
+use long::LongRequests;
 pub(super) use long::is_long;
-use long::{LongRequests, Sweep};
-use partial::{Edit, PartialChange};
+use partial::PartialChange;
+use requests::{Part, Requests};
 use retained::Trim;
+use source::Source;
 pub(super) use source::SourceOrder;
 pub use source::{FillReport, SourceSpec};
-use source::{Overlay, Source};
+pub use spec::{Attachment, VolumeSpec};
 
 use super::buffers::Buffers;
 use super::limits::Throttle;
 use super::links::LinkTable;
-use super::meter::{Arrival, Meter};
+use super::meter::Meter;
 use super::pauses::GroupOrder;
-use super::pieces::{Piece, cut};
-use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
-use super::report::{ReplicaStatus, SegmentStatus, VolumeReport};
+use super::reply::{ClientOperation, Reply, Ticket};
 use super::snapshots::Snapshots;
-use super::status::{About, Question};
-use bytes::{Buf, Bytes};
 use quoin_replication::Timing;
-use quoin_replication::reader::{SizedSnapshot, SnapshotRef};
-use quoin_replication::writer::{
-    Completion, Failure, Operation, Request, Segment, SegmentConfig, Statistics, Token, VoterConfig,
-    VoterHealth,
-};
-use quoin_types::block::BlockRun;
-use quoin_types::collections::HashMap;
-use quoin_types::limits::{
-    READ_BYTES_MAX, STRIPE_BYTES, WRITE_BYTES_MAX, ZERO_BYTES_KEPT_MAX, ZERO_BYTES_MAX,
-};
-use quoin_types::{
-    BLOCK_BYTES, Durability, Epoch, Generation, InstanceId, IoLimits, Moment, NodeId, Purpose, ReplicaId,
-    SegmentId, SnapshotId, VolumeId,
-};
+use quoin_replication::reader::SnapshotRef;
+use quoin_replication::writer::{Completion, Failure, Segment, SegmentConfig};
+use quoin_types::limits::STRIPE_BYTES;
+use quoin_types::{Epoch, InstanceId, Moment, NodeId, ReplicaId, SegmentId, SnapshotId};
 use quoin_wire::{DiskFault, LeaseHolder, Message, Release};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
-use std::time::Duration;
-
-/// A volume, as the cluster managers describe it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct VolumeSpec {
-    /// The volume's id.
-    pub id: VolumeId,
-    /// The size, in bytes; a multiple of 4,096.
-    pub size_bytes: u64,
-    /// The size of a segment, in bytes; a multiple of 65,536.
-    pub segment_bytes: u64,
-    /// When writes without FUA are acknowledged.
-    pub durability: Durability,
-    /// How fast its clients may read and write.
-    pub limits: IoLimits,
-    /// The segments in order, each with the number and the members of its configuration.
-    pub segments: Vec<(Generation, Vec<VoterConfig>)>,
-    /// Its snapshots.
-    pub snapshots: Vec<SizedSnapshot>,
-    /// What it inherits from.
-    pub source: Option<SourceSpec>,
-    /// Whether it is deleted and only retained for its snapshots, and its steward must still trim it.
-    pub trim: bool,
-    /// Its keys, if it is encrypted.
-    pub encryption: Option<Encryption>,
-}
-
-impl VolumeSpec {
-    /// The most bytes that one replicated write trims or zeroes.
-    pub(super) fn zero_bytes_max(&self) -> u64 {
-        if self.snapshots.is_empty() && self.source.is_none() { ZERO_BYTES_MAX } else { ZERO_BYTES_KEPT_MAX }
-    }
-
-    /// Whether a segment was added after a snapshot, which therefore exists although the segment lacks it.
-    fn is_newer_than(&self, segment: usize, snapshot: SnapshotId) -> bool {
-        let start = segment as u64 * self.segment_bytes;
-        self.snapshots.iter().any(|known| known.id == snapshot && known.size_bytes <= start)
-    }
-}
-
-/// An attachment, as the cluster managers gave it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Attachment {
-    /// The attachment's number.
-    pub epoch: Epoch,
-    /// The first epoch since which no other gateway had the volume for clients and no attachment was lossy; at the
-    /// latest `epoch`.
-    pub unbroken_since: Epoch,
-    /// An earlier lease that is void, because its holder is proven gone (rule R2).
-    pub void: Option<LeaseHolder>,
-    /// Whether it serves clients.
-    pub purpose: Purpose,
-    /// The revision of the managers' state when they gave the attachment. An older view says nothing about it.
-    pub revision: u64,
-}
-
-/// A client's request in flight.
-#[derive(Debug)]
-struct OpenRequest {
-    ticket: Ticket,
-    arrival: Arrival,
-    pieces: usize,
-    /// Whether its pieces begin a few at a time, and whether all of them have begun.
-    is_long: bool,
-    has_begun: bool,
-    failure: Option<Failure>,
-    /// The answer, if it is decided before all pieces are done.
-    verdict: Option<Reply>,
-    /// The data read so far, each part with its first byte in the volume; empty for other requests.
-    data: Vec<(u64, Bytes)>,
-    /// The answers about blocks so far, by question; empty for other requests.
-    status: Vec<Vec<StatusExtent>>,
-    memory_bytes: usize,
-    /// Whether it flushes all segments, including those that this attachment has not changed.
-    flushes_all: bool,
-}
-
-/// What a segment's completion belongs to.
-#[derive(Debug)]
-enum Part {
-    /// A piece of a request that returns no data: blocks written, zeroed or flushed, or read only to cache them.
-    Change { request: u64 },
-    /// A piece of a read: its first byte in the volume, and the requested bytes within its blocks.
-    Read { request: u64, at: u64, from: u64, length: u64 },
-    /// Question `index` of a request for the state of blocks.
-    Status { request: u64, index: usize, question: Question, about: About, overlay: Overlay },
-    /// The read of a block that will be changed in part.
-    Modify { request: u64, change: PartialChange },
-}
-
-/// Clients' requests, from their beginning until the core takes their answers.
-#[derive(Debug, Default)]
-struct Requests {
-    /// By a number that rises in the order of arrival.
-    open: HashMap<u64, OpenRequest>,
-    next_request: u64,
-    /// What segments have yet to complete. Invariant: each belongs to an open request.
-    parts: HashMap<Token, Part>,
-    next_token: u64,
-    /// The memory of the open requests.
-    in_flight_bytes: usize,
-    replies: Vec<(Ticket, Result<Reply, Failure>)>,
-}
 
 /// How far the attachment has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -204,7 +93,7 @@ pub(super) struct Volume {
     keys: Option<Box<Keys>>,
     trim: Trim,
     stage: Stage,
-    /// See [`VolumeReport::exclusive`].
+    /// See [`super::VolumeReport::exclusive`].
     exclusive: bool,
     loss: Loss,
     agenda: Agenda,
@@ -555,401 +444,5 @@ impl Volume {
             self.segments.iter_mut().for_each(|segment| segment.allow_serving(now, links));
             self.mark_all_dirty();
         }
-    }
-
-    pub(super) fn submit(
-        &mut self,
-        ticket: Ticket,
-        operation: ClientOperation,
-        arrived: Moment,
-        now: Moment,
-        links: &mut LinkTable,
-    ) {
-        self.meter.now = now;
-        let request = self.requests.next_request;
-        self.requests.next_request += 1;
-        let memory_bytes = operation.memory_bytes();
-        self.requests.in_flight_bytes += memory_bytes;
-        // One more than the real pieces, so that the request cannot end before all of them have begun.
-        let (data, status) = (Vec::new(), Vec::new());
-        let open = OpenRequest {
-            ticket,
-            arrival: Arrival::new(&operation, arrived, now),
-            pieces: 1,
-            is_long: false,
-            has_begun: true,
-            failure: None,
-            verdict: None,
-            data,
-            status,
-            memory_bytes,
-            flushes_all: false,
-        };
-        self.requests.open.insert(request, open);
-        self.note_client(now);
-        match operation {
-            ClientOperation::Read { offset, length } => {
-                self.read(request, offset..offset + u64::from(length), now, links);
-            }
-            ClientOperation::Write { offset, data, durable } => {
-                self.write(request, offset, &data, durable, now, links);
-            }
-            ClientOperation::CompareAndWrite { offset, expected, data } => {
-                let change = PartialChange::swap(offset, expected, data, self.spec.segment_bytes);
-                self.change_part(request, change, now, links);
-            }
-            ClientOperation::Zero { offset, length, durable, allocate } => {
-                let sweep = if allocate { Sweep::WriteZeros } else { Sweep::Zero };
-                self.sweep(request, (sweep, durable), offset..offset + length, now, links);
-            }
-            ClientOperation::Trim { offset, length, durable } => {
-                self.sweep(request, (Sweep::Trim, durable), offset..offset + length, now, links);
-            }
-            ClientOperation::Cache { offset, length } => {
-                self.sweep(request, (Sweep::Cache, false), offset..offset + length, now, links);
-            }
-            ClientOperation::Flush => self.flush(request, now, links),
-            ClientOperation::Status { offset, length, about } => {
-                self.status(
-                    request,
-                    Question::new(offset, length, self.spec.segment_bytes),
-                    &about,
-                    now,
-                    links,
-                );
-            }
-        }
-        self.piece_done(request, Ok(()));
-    }
-
-    /// Reads bytes of the volume from its own replicas.
-    fn read_own(&mut self, request: u64, bytes: Range<u64>, now: Moment, links: &mut LinkTable) {
-        let mut at = bytes.start;
-        for piece in cut(at, bytes.end - at, self.spec.segment_bytes, READ_BYTES_MAX) {
-            let (segment, offset, blocks, from) = match piece {
-                Piece::Whole { segment, offset, length } => (segment, offset, length, 0),
-                Piece::Partial { segment, block, from, .. } => (segment, block, BLOCK_BYTES, from),
-            };
-            let part = Part::Read { request, at, from, length: piece.length() };
-            let read = Request::Read { offset, length: blocks as u32, in_order: false };
-            self.start(request, part, segment, read, now, links);
-            at += piece.length();
-        }
-    }
-
-    fn write(
-        &mut self,
-        request: u64,
-        offset: u64,
-        data: &Bytes,
-        durable: bool,
-        now: Moment,
-        links: &mut LinkTable,
-    ) {
-        let mut at = 0;
-        for piece in cut(offset, data.len() as u64, self.spec.segment_bytes, WRITE_BYTES_MAX) {
-            let bytes = data.slice(at..at + piece.length() as usize);
-            at += piece.length() as usize;
-            match piece {
-                Piece::Whole { segment, offset, .. } => {
-                    let operation = self.write_of(segment, offset, bytes);
-                    self.change(request, segment, operation, durable, now, links);
-                }
-                Piece::Partial { segment, block, from, length } => {
-                    let change =
-                        PartialChange { segment, block, from, edit: Edit::Write(bytes), length, durable };
-                    self.change_part(request, change, now, links);
-                }
-            }
-        }
-    }
-
-    fn status(
-        &mut self,
-        request: u64,
-        question: Question,
-        about: &[Option<SnapshotId>],
-        now: Moment,
-        links: &mut LinkTable,
-    ) {
-        for (index, since) in about.iter().copied().enumerate() {
-            if let Some(open) = self.requests.open.get_mut(&request) {
-                open.status.push(Vec::new());
-            }
-            self.ask(
-                (request, index),
-                question,
-                since.map_or(About::Allocation, About::ChangesSince),
-                now,
-                links,
-            );
-        }
-    }
-
-    fn ask(
-        &mut self,
-        (request, index): (u64, usize),
-        question: Question,
-        about: About,
-        now: Moment,
-        links: &mut LinkTable,
-    ) {
-        let Some((question, overlay)) = self.overlay((request, index), question, about, now, links) else {
-            return;
-        };
-        let Question { segment, offset, blocks_bytes: length, .. } = question;
-        let what = Request::Status { offset, length, since: about.snapshot() };
-        self.start(
-            request,
-            Part::Status { request, index, question, about, overlay },
-            segment,
-            what,
-            now,
-            links,
-        );
-    }
-
-    fn zero(
-        &mut self,
-        request: u64,
-        (sweep, durable): (Sweep, bool),
-        range: Range<u64>,
-        now: Moment,
-        links: &mut LinkTable,
-    ) {
-        let (length, piece_bytes) = (range.end - range.start, self.spec.zero_bytes_max());
-        for piece in cut(range.start, length, self.spec.segment_bytes, piece_bytes) {
-            match piece {
-                Piece::Whole { segment, offset, length } => {
-                    self.change(request, segment, Operation::Zero { offset, length }, durable, now, links);
-                }
-                Piece::Partial { segment, block, from, length } if sweep == Sweep::Zero => {
-                    let change = PartialChange { segment, block, from, edit: Edit::Zero, length, durable };
-                    self.change_part(request, change, now, links);
-                }
-                Piece::Partial { .. } => {}
-            }
-        }
-    }
-
-    /// Changes whole blocks, or waits if an earlier change of them is pending.
-    fn change(
-        &mut self,
-        request: u64,
-        segment: usize,
-        operation: Operation,
-        durable: bool,
-        now: Moment,
-        links: &mut LinkTable,
-    ) {
-        let (offset, length) = operation.range();
-        if self.must_wait(request, segment, offset, length) {
-            let change = DelayedChange::Whole { operation, durable };
-            return self.delay(Delayed { request, segment, offset, length, change });
-        }
-        if self.source.is_some() {
-            return self.change_with_source(request, segment, operation, durable, now, links);
-        }
-        // `mkfs` discards a new disk before writing to it. Where nothing was ever written, that need not take any time
-        // (rule S3).
-        let is_zero = matches!(operation, Operation::Zero { .. });
-        if is_zero && self.segments.get(segment).is_some_and(|segment| segment.is_untouched(now)) {
-            return;
-        }
-        self.replicate(request, segment, operation, durable, now, links);
-    }
-
-    fn replicate(
-        &mut self,
-        request: u64,
-        segment: usize,
-        operation: Operation,
-        durable: bool,
-        now: Moment,
-        links: &mut LinkTable,
-    ) -> Token {
-        self.flushes.before_change(segment, &mut self.segments[segment]);
-        let what = Request::Replicate { operation, durable };
-        self.start(request, Part::Change { request }, segment, what, now, links)
-    }
-
-    fn begin_piece(&mut self, request: u64) {
-        if let Some(open) = self.requests.open.get_mut(&request) {
-            open.pieces += 1;
-            self.long.in_flight += usize::from(open.is_long);
-        }
-    }
-
-    fn start(
-        &mut self,
-        request: u64,
-        part: Part,
-        segment: usize,
-        what: Request,
-        now: Moment,
-        links: &mut LinkTable,
-    ) -> Token {
-        self.begin_piece(request);
-        let token = self.send(segment, what, now, links);
-        self.requests.parts.insert(token, part);
-        token
-    }
-
-    /// Submits something to a segment. Even if it completes at once, only [`Volume::advance`] looks at that.
-    fn send(&mut self, segment: usize, what: Request, now: Moment, links: &mut LinkTable) -> Token {
-        let token = self.new_token();
-        self.segments[segment].submit(token, what, now, links);
-        self.agenda.dirty.insert(segment);
-        token
-    }
-
-    fn new_token(&mut self) -> Token {
-        self.requests.next_token += 1;
-        Token(self.requests.next_token)
-    }
-
-    fn completed(&mut self, completion: Completion, now: Moment, links: &mut LinkTable) {
-        self.task_completed(&completion, now, links);
-        let Some(part) = self.requests.parts.remove(&completion.token()) else { return };
-        let outcome = match completion {
-            Completion::Done(_) => Ok(Bytes::new()),
-            Completion::Read(_, data) => Ok(data),
-            Completion::Status(_, runs) => return self.status_arrived(&part, runs),
-            Completion::Failed(_, failure) => Err(failure),
-        };
-        match part {
-            Part::Status { request, index, question, about: About::ChangesSince(snapshot), .. }
-                if outcome == Err(Failure::NoSnapshot)
-                    && self.spec.is_newer_than(question.segment, snapshot) =>
-            {
-                self.ask((request, index), question, About::AllChanges, now, links);
-                self.piece_done(request, Ok(()));
-            }
-            Part::Change { request } | Part::Status { request, .. } => {
-                self.piece_done(request, outcome.map(drop));
-            }
-            Part::Read { request, at, from, length } => {
-                let outcome = outcome.map(|stored| {
-                    // Unlike a slice, this allocates nothing if all of the data is wanted.
-                    let mut data = self.decrypt(at - from, stored);
-                    data.advance(from as usize);
-                    data.truncate(length as usize);
-                    if let Some(open) = self.requests.open.get_mut(&request) {
-                        open.data.push((at, data));
-                    }
-                });
-                self.piece_done(request, outcome);
-            }
-            Part::Modify { request, change } => self.block_was_read(request, &change, outcome, now, links),
-        }
-    }
-
-    fn status_arrived(&mut self, part: &Part, runs: Vec<BlockRun>) {
-        let Part::Status { request, index, question, about, overlay } = part else { return };
-        if let Some(open) = self.requests.open.get_mut(request) {
-            open.status[*index] = about.answer(question.extents(&overlay.apply(question, runs)));
-        }
-        self.piece_done(*request, Ok(()));
-    }
-
-    fn piece_done(&mut self, request: u64, outcome: Result<(), Failure>) {
-        let Some(open) = self.requests.open.get_mut(&request) else { return };
-        open.pieces -= 1;
-        self.long.in_flight -= usize::from(open.is_long);
-        self.ended(request, outcome.err());
-    }
-
-    /// Answers a request once none of its pieces is in flight or still to begin. Until then, only remembers the
-    /// failure.
-    fn ended(&mut self, request: u64, failure: Option<Failure>) {
-        let Some(open) = self.requests.open.get_mut(&request) else { return };
-        open.failure = open.failure.or(failure);
-        if open.pieces > 0 || !open.has_begun {
-            return;
-        }
-        let Some(mut open) = self.requests.open.remove(&request) else { return };
-        self.requests.in_flight_bytes -= open.memory_bytes;
-        if !self.is_fenced() && !matches!(open.verdict, Some(Reply::Withdrawn)) {
-            match open.failure {
-                None => self.meter.answered(&open.arrival, self.source.is_some()),
-                Some(failure) => self.meter.failed(failure),
-            }
-        }
-        if let Some(verdict) = open.verdict {
-            return self.requests.replies.push((open.ticket, Ok(verdict)));
-        }
-        // Only now: until a flush of all segments has succeeded, later ones must include those that only earlier
-        // attachments changed.
-        self.flushes.has_covered_all |= open.flushes_all && open.failure.is_none();
-        let reply = match open.failure {
-            Some(failure) => Err(failure),
-            None if !open.status.is_empty() => Ok(Reply::Status(open.status)),
-            None if open.data.is_empty() => Ok(Reply::Done),
-            None => {
-                open.data.sort_unstable_by_key(|(at, _)| *at);
-                Ok(Reply::Read(open.data.into_iter().map(|(_, data)| data).collect()))
-            }
-        };
-        self.requests.replies.push((open.ticket, reply));
-    }
-
-    pub(super) fn report(&self) -> VolumeReport {
-        let mut replicas = Vec::new();
-        let mut statistics = Statistics::default();
-        for segment in &self.segments {
-            let own = segment.statistics();
-            statistics.hedged_reads += own.hedged_reads;
-            statistics.damaged_reads += own.damaged_reads;
-            statistics.resends += own.resends;
-            statistics.resyncs += own.resyncs;
-            replicas.extend(segment.status().into_iter().map(|status| ReplicaStatus {
-                replica: status.replica,
-                node: status.name,
-                health: status.health,
-                whole: status.whole,
-                shaken: status.shaken,
-            }));
-        }
-        let segments = self
-            .segments
-            .iter()
-            .map(|segment| SegmentStatus { generation: segment.generation(), settled: segment.is_settled() });
-        VolumeReport {
-            volume: self.spec.id,
-            epoch: self.attachment.epoch,
-            lossy: self.segments.iter().any(Segment::is_lossy),
-            available: self.segments.iter().all(Segment::is_available),
-            exclusive: self.exclusive,
-            held_back: self.throttle.held_back(),
-            detail: self.detail(),
-            segments: segments.collect(),
-            snapshots: self.snapshots.durable(&self.segments),
-            unchanged_since: self.snapshots.unchanged_since(&self.segments, self.spec.size_bytes),
-            pauses: self.snapshots.pauses.report(),
-            delays_snapshots: self.segments.iter().any(|segment| segment.delays_snapshot(Duration::ZERO)),
-            freeze: self.snapshots.freezes.report(),
-            fill: self.fill_report(),
-            trimmed: self.trim == Trim::Done,
-            replicas,
-            retained_bytes: self.segments.iter().map(Segment::retained_bytes).sum(),
-            statistics,
-        }
-    }
-
-    fn detail(&self) -> String {
-        let missing: BTreeSet<String> = self
-            .segments
-            .iter()
-            .filter(|segment| !segment.is_available())
-            .flat_map(Segment::status)
-            .filter(|status| !matches!(status.health, VoterHealth::InSync | VoterHealth::CatchingUp { .. }))
-            .map(|status| status.name)
-            .collect();
-        if missing.is_empty() {
-            let is_available = self.segments.iter().all(Segment::is_available);
-            return if is_available { "" } else { "no majority of copies is in sync yet" }.to_owned();
-        }
-        let missing: Vec<String> = missing.into_iter().collect();
-        format!("no majority of copies: those on {} are missing", missing.join(", "))
     }
 }

@@ -5,17 +5,6 @@ use super::{LinkTable, Part, Reply, Ticket, Volume};
 use quoin_replication::writer::Token;
 use quoin_types::Moment;
 
-impl Part {
-    fn request(&self) -> u64 {
-        match self {
-            Self::Change { request }
-            | Self::Read { request, .. }
-            | Self::Status { request, .. }
-            | Self::Modify { request, .. } => *request,
-        }
-    }
-}
-
 impl Volume {
     pub(in crate::core) fn withdraw(&mut self, ticket: Ticket, now: Moment, links: &mut LinkTable) {
         if self.throttle.withdraw(ticket) {
