@@ -530,6 +530,8 @@ impl Core {
         for (id, volume) in &self.volumes {
             assert!(!volume.is_fenced(), "volume {id} is fenced, but not forgotten");
             assert!(volume.is_idle() || self.awake.contains(id), "volume {id} has work, but gets no ticks");
+            assert!(!volume.has_backlog() || self.backlogged.contains(id), "volume {id} gets no credit");
+            volume.check_invariants();
             let retained_bytes: usize = volume.segments().map(Segment::retained_bytes).sum();
             // A steward's trim is counted with the next event.
             let counted_bytes = self.links.accounts[id].retained_bytes();

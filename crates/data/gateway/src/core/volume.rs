@@ -428,6 +428,17 @@ impl Volume {
         }
     }
 
+    pub(super) fn check_invariants(&self) {
+        assert_eq!(self.segments.len(), self.spec.segments.len());
+        self.requests.check_invariants(self.long.in_flight);
+        self.agenda.check_invariants(&self.segments);
+        for Delayed { request, .. } in &self.delayed {
+            assert!(self.requests.open.contains_key(request), "a change waits, but its request was answered");
+        }
+        let reads = self.requests.parts.values().filter(|part| matches!(part, Part::Modify { .. }));
+        assert!(self.modifying.len() <= reads.count(), "a block stays locked after its change");
+    }
+
     fn mark_all_dirty(&mut self) {
         self.agenda.dirty.extend(0..self.segments.len());
     }

@@ -26,6 +26,13 @@ impl Agenda {
         }
     }
 
+    pub(super) fn check_invariants(&self, segments: &[Segment]) {
+        for (index, _) in segments.iter().enumerate().filter(|(_, segment)| segment.has_backlog()) {
+            let is_known = self.backlogged.contains(&index) || self.dirty.contains(&index);
+            assert!(is_known, "W5: segment {index} would not hear of new credit");
+        }
+    }
+
     pub(super) fn after_event(&mut self, index: usize, segment: &Segment) {
         if segment.has_backlog() {
             self.backlogged.insert(index);

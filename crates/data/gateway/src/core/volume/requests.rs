@@ -100,6 +100,16 @@ impl Requests {
         self.open.insert(request, open);
         request
     }
+
+    pub(super) fn check_invariants(&self, long_pieces: usize) {
+        let open = || self.open.values();
+        assert!(open().all(|open| open.pieces > 0 || !open.has_begun), "a request waits for nothing");
+        assert_eq!(open().map(|open| open.memory_bytes).sum::<usize>(), self.in_flight_bytes);
+        assert_eq!(open().filter(|open| open.is_long).map(|open| open.pieces).sum::<usize>(), long_pieces);
+        for part in self.parts.values() {
+            assert!(self.open.contains_key(&part.request()), "a request was answered before {part:?}");
+        }
+    }
 }
 
 impl Volume {
@@ -169,6 +179,7 @@ impl Volume {
                     // Unlike a slice, this allocates nothing if all of the data is wanted.
                     let mut data = self.decrypt(at - from, stored);
                     data.advance(from as usize);
+                    assert!(data.len() as u64 >= length, "a segment returns all blocks that were asked for");
                     data.truncate(length as usize);
                     if let Some(open) = self.requests.open.get_mut(&request) {
                         open.data.push((at, data));
@@ -190,6 +201,7 @@ impl Volume {
 
     pub(super) fn piece_done(&mut self, request: u64, outcome: Result<(), Failure>) {
         let Some(open) = self.requests.open.get_mut(&request) else { return };
+        assert!(open.pieces > 0, "a piece has ended twice");
         open.pieces -= 1;
         self.long.in_flight -= usize::from(open.is_long);
         self.ended(request, outcome.err());
