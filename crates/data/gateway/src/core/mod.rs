@@ -106,6 +106,8 @@ pub struct Core {
     /// The volumes that may have something in flight. The others get a tick only at `tick_all_at`.
     awake: BTreeSet<VolumeId>,
     tick_all_at: Moment,
+    /// The volumes that may have a use for more credit.
+    backlogged: BTreeSet<VolumeId>,
     /// The volumes whose replicas on a node have just promised their epoch. They do not wait for the next heartbeat.
     lack_leases: BTreeSet<(NodeId, VolumeId)>,
     heartbeat_at: Moment,
@@ -139,6 +141,7 @@ impl Core {
             view: LastView::default(),
             awake: BTreeSet::new(),
             tick_all_at: Moment::ZERO,
+            backlogged: BTreeSet::new(),
             lack_leases: BTreeSet::new(),
             heartbeat_at: Moment::ZERO,
             busy: false,
@@ -241,7 +244,7 @@ impl Core {
     /// Otherwise its initiator could leave a write here and return to the former gateway, and that write would later
     /// undo newer ones.
     pub fn is_sole_writer(&self, id: VolumeId) -> bool {
-        self.volumes.get(&id).is_some_and(|volume| volume.is_sole_writer)
+        self.volumes.get(&id).is_some_and(|volume| volume.is_sole_writer())
     }
 
     /// The size of an attached volume, in bytes.
@@ -429,6 +432,11 @@ impl Core {
         })
     }
 
+    /// How many segments a flush of the volume would go to.
+    pub fn unflushed_segments(&self, id: VolumeId) -> usize {
+        self.volumes.get(&id).map_or(0, Volume::unflushed_segments)
+    }
+
     /// Whether requests wait for a volume's limits.
     pub fn is_holding_back(&self, id: VolumeId) -> bool {
         self.volumes.get(&id).is_some_and(|volume| !volume.throttle.is_empty())
@@ -522,6 +530,8 @@ impl Core {
         for (id, volume) in &self.volumes {
             assert!(!volume.is_fenced(), "volume {id} is fenced, but not forgotten");
             assert!(volume.is_idle() || self.awake.contains(id), "volume {id} has work, but gets no ticks");
+            assert!(!volume.has_backlog() || self.backlogged.contains(id), "volume {id} gets no credit");
+            volume.check_invariants();
             let retained_bytes: usize = volume.segments().map(Segment::retained_bytes).sum();
             // A steward's trim is counted with the next event.
             let counted_bytes = self.links.accounts[id].retained_bytes();
@@ -537,8 +547,16 @@ impl Core {
 
     /// Takes what the shell must do, in order.
     pub fn outputs(&mut self) -> Vec<Output> {
-        self.links.take(&mut self.outputs);
-        std::mem::take(&mut self.outputs)
+        let mut outputs = Vec::new();
+        self.outputs_into(&mut outputs);
+        outputs
+    }
+
+    /// Appends the same to a vector that the shell uses again and again.
+    pub fn outputs_into(&mut self, outputs: &mut Vec<Output>) {
+        outputs.reserve(self.outputs.len() + self.links.queued_count());
+        outputs.append(&mut self.outputs);
+        self.links.take(outputs);
     }
 
     /// R2: requests leases, and notices silent nodes.
@@ -596,7 +614,7 @@ impl Core {
     }
 
     fn credit_changed(&mut self, node: NodeId, now: Moment) {
-        for id in Vec::from_iter(self.awake.iter().copied()) {
+        for id in std::mem::take(&mut self.backlogged) {
             if let Some(volume) = self.volumes.get_mut(&id) {
                 volume.credit_changed(node, now, &mut self.links);
             }
@@ -637,6 +655,9 @@ impl Core {
         if !volume.is_idle() {
             self.awake.insert(id);
         }
+        if volume.has_backlog() {
+            self.backlogged.insert(id);
+        }
         if volume.is_lossy() && !was_lossy && !volume.attachment().purpose.is_steward() {
             self.outputs.push(Output::Lossy(id));
         }
@@ -645,7 +666,9 @@ impl Core {
         let (is_fenced, attachment, orders) =
             (volume.is_fenced(), volume.attachment(), volume.source_orders());
         let has_orders = !orders.is_empty();
-        self.pass_source_orders(id, attachment.epoch, orders, now);
+        if has_orders {
+            self.pass_source_orders(id, attachment.epoch, orders, now);
+        }
         if is_fenced {
             if !attachment.purpose.is_steward() {
                 self.outputs.push(Output::Fenced(id));
@@ -666,6 +689,7 @@ impl Core {
             self.close_source(id, source);
         }
         self.awake.remove(&id);
+        self.backlogged.remove(&id);
         self.links.accounts.remove(&id);
         for replica in volume.replicas() {
             self.routes.remove(&replica);

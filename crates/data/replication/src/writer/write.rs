@@ -19,6 +19,16 @@ impl Segment {
         }
     }
 
+    /// Whether a flush would succeed at once, now and until the next change is submitted.
+    pub fn is_flushed(&self) -> bool {
+        self.phase == Phase::Running && self.waiting.is_empty() && self.durable == self.log.last()
+    }
+
+    /// Says before a change how many flushes the volume has had, including those that this segment was spared.
+    pub fn note_flushes(&mut self, count: u64) {
+        self.flush_habit.flushes(count);
+    }
+
     /// Takes back the chosen requests that have not started, and returns their tokens. The others complete as usual.
     pub fn withdraw(
         &mut self,
@@ -79,7 +89,6 @@ impl Segment {
                 None
             }
             Request::Flush => {
-                self.flush_habit.flushes();
                 self.await_durable(self.committed, token, links);
                 None
             }
@@ -155,7 +164,11 @@ impl Segment {
         for index in 0..self.voters.len() {
             self.pump(index, now, links);
         }
-        if durable || self.flush_habit.writes() {
+        // Spare writes make way now. Otherwise, while a voter is away, each write would wait for the one before it.
+        if self.log.bytes() > self.config.retained_bytes_max {
+            self.trim();
+        }
+        if durable || self.flush_habit.writes(seq == self.committed.next()) {
             self.request_sync(links);
         }
     }
