@@ -41,6 +41,9 @@ fn needed_copies(records: &[Record]) -> Vec<(usize, Copy)> {
     let copies_of = |index: usize| records[index].body.changes().iter().filter_map(ExtentChange::copy);
     let mut brought: HashMap<Slot, u16> =
         (0..records.len()).flat_map(copies_of).map(|copy| (copy.to, 0)).collect();
+    if brought.is_empty() {
+        return Vec::new();
+    }
     let mut needed = Vec::new();
     for (index, record) in records.iter().enumerate().rev() {
         for run in record.body.runs() {

@@ -100,12 +100,14 @@ impl Work for ApplyWork {
             zeroed: Vec::new(),
             reclaimed: Vec::new(),
         };
-        for record in self.records.iter() {
-            if let Some(map) = self.maps.get(&record.replica) {
+        // Zeroing reads the map, so it must find the entries of the records before it, and no others.
+        for records in self.records.split_inclusive(|record| matches!(record.body, Body::Zero { .. })) {
+            applied.entries += put_entries(&self.maps, records).map_err(Error::io(WRITING_A_MAP))?;
+            let last = &records[records.len() - 1];
+            if let Some(map) = self.maps.get(&last.replica) {
                 let mut slots = Vec::new();
-                applied.entries +=
-                    store_entries(map, record, &mut slots).map_err(Error::io(WRITING_A_MAP))?;
-                applied.zeroed.extend((!slots.is_empty()).then_some((record.replica, slots)));
+                applied.entries += zero_entries(map, last, &mut slots).map_err(Error::io(WRITING_A_MAP))?;
+                applied.zeroed.extend((!slots.is_empty()).then_some((last.replica, slots)));
             }
         }
         if !self.records.is_empty() {
@@ -128,16 +130,29 @@ impl Work for ApplyWork {
     }
 }
 
-/// Stores the record's entries of the live map, and returns their number. E3: during recovery, some may already be
-/// there. Adds the slots of extents that were zeroed as a whole.
-fn store_entries(map: &MapFile, record: &Record, slots: &mut Vec<Slot>) -> io::Result<u64> {
+/// Gives the live maps the entries that these records list, all of a chunk at once, and returns their number. E3: during
+/// recovery, some may already be there.
+fn put_entries(maps: &HashMap<ReplicaId, MapFile>, records: &[Record]) -> io::Result<u64> {
+    let mut all: Vec<(ReplicaId, ExtentIndex, &EntryBytes)> = Vec::with_capacity(records.len());
+    for record in records {
+        let live = record.body.changes().iter().filter(|change| change.layer == Layer::LIVE);
+        all.extend(live.map(|change| (record.replica, change.extent, &change.encoded)));
+    }
+    // The sort is stable, so an extent's last entry still wins.
+    all.sort_by_key(|(id, extent, _)| (*id, *extent));
+    let mut count = 0;
+    for of_replica in all.chunk_by(|a, b| a.0 == b.0) {
+        let Some(map) = maps.get(&of_replica[0].0) else { continue };
+        let entries: Vec<_> = of_replica.iter().map(|(_, extent, entry)| (*extent, **entry)).collect();
+        map.put(&entries)?;
+        count += entries.len() as u64;
+    }
+    Ok(count)
+}
+
+/// Changes the entries of the extents that the record zeroes as a whole, and returns their number. Adds their slots.
+fn zero_entries(map: &MapFile, record: &Record, slots: &mut Vec<Slot>) -> io::Result<u64> {
     match &record.body {
-        Body::Extents { changes, .. } | Body::Fold { changes, .. } => {
-            let live = changes.iter().filter(|change| change.layer == Layer::LIVE);
-            let entries: Vec<_> = live.map(|change| (change.extent, change.encoded)).collect();
-            map.put(&entries)?;
-            Ok(entries.len() as u64)
-        }
         Body::Zero { first, count, version, .. } => {
             map.zero(&record.chunks, &(first.0..first.0 + count), *version, slots)
         }

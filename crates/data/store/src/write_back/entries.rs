@@ -154,10 +154,12 @@ impl State {
 impl WriteBack {
     /// Takes entries of one chunk of a live map. Their records are durable (E1), and the chunk has its blocks.
     pub(crate) fn put_entries(&self, id: ReplicaId, new: &[ListedEntry]) -> io::Result<()> {
+        let chunk = chunk_of(id, new);
+        debug_assert!(new.iter().all(|(extent, _)| extent.0 / CHUNK_ENTRIES == chunk.1), "several chunks");
+        let mut state = self.entries.state();
         // After the limit was lowered, the excess is left to the sweeps. Storing it here would take very long.
-        let (chunk, before) = (chunk_of(id, new), self.entries.count());
+        let before = state.count;
         loop {
-            let mut state = self.entries.state();
             let old = state.deferred.get(&chunk).map_or(&[][..], |entries| entries);
             let all = merged(old, new);
             let count = state.count + all.len() - old.len();
@@ -172,6 +174,7 @@ impl WriteBack {
             }
             drop(state);
             self.store_next_in_turn()?;
+            state = self.entries.state();
         }
     }
 
