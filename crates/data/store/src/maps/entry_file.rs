@@ -76,8 +76,33 @@ impl EntryFile {
 
     /// Writes entries.
     pub(crate) fn store(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.device.check()?;
         let _changing = self.lock();
+        self.store_while_locked(offset, data)
+    }
+
+    /// Writes these bytes in one call: the entries, each at its offset, and between them what is there. Returns `false`
+    /// and does nothing unless that is cached.
+    pub(crate) fn store_among_cached<'a>(
+        &self,
+        bytes: Range<u64>,
+        entries: impl Iterator<Item = (u64, &'a EntryBytes)>,
+    ) -> io::Result<bool> {
+        let mut content = vec![0_u8; (bytes.end - bytes.start) as usize];
+        let _changing = self.lock();
+        // Reads of up to a block usually need no system call.
+        for (offset, piece) in (bytes.start..).step_by(BLOCK).zip(content.chunks_mut(BLOCK)) {
+            if !self.file.read_cached_at(piece, offset).unwrap_or(false) {
+                return Ok(false);
+            }
+        }
+        for (offset, entry) in entries {
+            content[(offset - bytes.start) as usize..][..ENTRY_BYTES].copy_from_slice(entry);
+        }
+        self.store_while_locked(bytes.start, &content).map(|()| true)
+    }
+
+    fn store_while_locked(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.device.check()?;
         match self.file.write_at(data, offset) {
             // The kernel has to read the rest of a block that is written in part.
             Err(error) if is_device_error(&error) => {

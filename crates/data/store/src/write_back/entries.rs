@@ -15,7 +15,7 @@ use crate::maps::entry_file::EntryFile;
 use crate::maps::map_file::{CHUNK_ENTRIES, bytes_of, has_chunk};
 use crate::maps::pool::empty_chunk;
 use quoin_types::collections::HashMap;
-use quoin_types::{ExtentIndex, ReplicaId};
+use quoin_types::{BLOCK_BYTES, ExtentIndex, ReplicaId};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -231,7 +231,7 @@ impl WriteBack {
     }
 }
 
-/// Stores entries in a chunk that is filled, neighbours together. Returns the bytes from the first to the last.
+/// Stores entries in a chunk that is filled, close ones together. Returns the bytes from the first to the last.
 fn update(map: &EntryFile, entries: &[ListedEntry]) -> io::Result<Range<u64>> {
     let span = |entries: &[ListedEntry]| bytes_of(entries[0].0.0..entries[entries.len() - 1].0.0 + 1);
     let all = span(entries);
@@ -239,9 +239,21 @@ fn update(map: &EntryFile, entries: &[ListedEntry]) -> io::Result<Range<u64>> {
         // Their pages may have left the cache while they gathered, and would be read one after another.
         map.prefetch(all.clone());
     }
-    for neighbours in entries.chunk_by(|a, b| a.0.0 + 1 == b.0.0) {
-        let content: Vec<_> = neighbours.iter().map(|(_, entry)| *entry).collect();
-        map.store(span(neighbours).start, content.as_flattened())?;
+    let bytes = |entry: &ListedEntry| span(std::slice::from_ref(entry));
+    // One call for these changes no more blocks than one for each.
+    let are_close =
+        |a: &ListedEntry, b: &ListedEntry| bytes(b).start / BLOCK_BYTES <= bytes(a).end.div_ceil(BLOCK_BYTES);
+    for close in entries.chunk_by(are_close) {
+        let whole = span(close);
+        let has_gaps = whole.end - whole.start > (close.len() * ENTRY_BYTES) as u64;
+        let placed = close.iter().map(|entry| (bytes(entry).start, &entry.1));
+        if has_gaps && map.store_among_cached(whole, placed)? {
+            continue;
+        }
+        for neighbours in close.chunk_by(|a, b| a.0.0 + 1 == b.0.0) {
+            let content: Vec<_> = neighbours.iter().map(|(_, entry)| *entry).collect();
+            map.store(span(neighbours).start, content.as_flattened())?;
+        }
     }
     Ok(all)
 }

@@ -76,6 +76,22 @@ fn scattered_writes_share_the_writes_of_their_map() {
 }
 
 #[test]
+fn close_entries_of_a_pass_are_stored_in_one_call() {
+    let dir = FaultyDir::new(MemDir::new());
+    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 1, 8 << 20);
+    write_each(&mut engine, 0..100, 1);
+    sync(&mut engine);
+    dir.inject(Fault { after: 1, ..fault(Operation::Write, "map.", Effect::InputOutput) });
+    write_each(&mut engine, (0..100).step_by(2), 2);
+    write_each(&mut engine, (0..100).step_by(4), 3);
+    sync(&mut engine);
+    assert!(dir.has_faults_left() && engine.unapplied_bytes() == 0);
+    for extent in 0..100_u64 {
+        assert_eq!(read(&mut engine, ONE, extent * 16, 1), [[3, 1, 2, 1][extent as usize % 4]]);
+    }
+}
+
+#[test]
 fn new_chunks_are_written_step_by_step() {
     for has_snapshot in [false, true] {
         let dir = WatchedDir::default();
