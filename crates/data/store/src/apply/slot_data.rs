@@ -6,12 +6,13 @@ use crate::format::record::{Copy, Run};
 use crate::space::slots::Slot;
 use bytes::Bytes;
 use quoin_types::collections::HashMap;
+use smallvec::SmallVec;
 
 /// The slots with data that is not applied yet.
 #[derive(Default)]
 pub(crate) struct SlotData {
     /// In the order of the records. For each block, the last one that covers it counts.
-    slots: HashMap<Slot, Vec<Waiting>>,
+    slots: HashMap<Slot, SmallVec<[Waiting; 1]>>,
 }
 
 /// Blocks that a record writes to a slot.

@@ -252,9 +252,13 @@ impl Cell {
 }
 
 fn checksum(bytes: &Bytes, salt: Salt, map: MapId, extent: ExtentIndex) -> u32 {
-    let covered = &bytes.as_bytes()[..ENTRY_BYTES - 4];
-    let (replica, layer) = (map.replica.0.to_le_bytes(), map.layer.0.to_le_bytes());
-    salt.checksum(&[&replica, &layer, &extent.0.to_le_bytes(), covered])
+    // In one piece, because shorter ones than 16 bytes are summed with tables, which are rarely in the processor's cache.
+    let mut covered = [0_u8; 16 + ENTRY_BYTES - 4];
+    covered[..8].copy_from_slice(&map.replica.0.to_le_bytes());
+    covered[8..12].copy_from_slice(&map.layer.0.to_le_bytes());
+    covered[12..16].copy_from_slice(&extent.0.to_le_bytes());
+    covered[16..].copy_from_slice(&bytes.as_bytes()[..ENTRY_BYTES - 4]);
+    salt.checksum(&[&covered])
 }
 
 #[cfg(test)]

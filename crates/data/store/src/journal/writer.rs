@@ -195,6 +195,8 @@ impl Journal {
         if batch.records == 0 {
             batch.first_lsn = record.lsn;
             batch.own.clear();
+            // A batch that was written through has taken the last buffer with it.
+            batch.own.reserve(BLOCK);
             batch.own.resize(batch::HEADER_BYTES, 0);
         }
         record.encode(self.salt, &mut batch.own);

@@ -84,7 +84,7 @@ impl MapFile {
 
     /// Whether some entries of the chunk must be read from the file.
     pub(super) fn is_filled(&self, chunk: u32) -> bool {
-        self.write_back.entries.of_chunk(self.replica, chunk).0
+        self.write_back.entries.is_filled(self.replica, chunk)
     }
 
     /// As [`ExtentMap::scan`](super::live_map::ExtentMap::scan), in these chunks.

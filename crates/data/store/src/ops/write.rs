@@ -14,6 +14,7 @@ use bytes::Bytes;
 use quoin_types::block::is_zeros;
 use quoin_types::limits::{SEGMENT_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// All blocks of an extent.
@@ -145,7 +146,8 @@ impl Engine {
         let extents = length.div_ceil(EXTENT_BYTES) as usize + 1;
         let journaled = data.len() - placed.len() * EXTENT_BYTES as usize;
         self.check_record(record::HEADER_BYTES + 2 * extents * record::CHANGE_BYTES + journaled)?;
-        let (mut edits, mut placed) = (Vec::with_capacity(extents), placed.iter().copied());
+        let mut edits = SmallVec::<[_; 2]>::with_capacity(extents);
+        let mut placed = placed.iter().copied();
         for (extent, blocks) in parts(offset_bytes, length) {
             let (old, placed) = match blocks == WHOLE {
                 true => (self.replaced_extent(id, extent, seq)?, placed.next()),
@@ -205,12 +207,13 @@ impl Engine {
         id: ReplicaId,
         extents: impl Iterator<Item = (ExtentIndex, &'a OldExtent)>,
     ) -> Result<(), Error> {
-        let extents: Vec<_> = extents.map(|(extent, old)| (extent, old.kept())).collect();
+        let extents: SmallVec<[(ExtentIndex, Option<Layer>); 2]> =
+            extents.map(|(extent, old)| (extent, old.kept().map(|(layer, _)| layer))).collect();
         self.with_blocks(|engine| {
             let replica = engine.replicas.get_mut(&id).ok_or(Error::UnknownReplica(id))?;
             for (extent, kept) in &extents {
                 replica.prepare_store(&mut engine.pool, Layer::LIVE, *extent, 1)?;
-                if let Some((layer, _)) = kept {
+                if let Some(layer) = kept {
                     replica.prepare_store(&mut engine.pool, *layer, *extent, 1)?;
                 }
             }

@@ -91,12 +91,16 @@ impl Entries {
         self.state().files.entry(id).and_modify(|file| file.is_dirty = true);
     }
 
+    /// Whether the file has a chunk.
+    pub(crate) fn is_filled(&self, id: ReplicaId, chunk: u32) -> bool {
+        self.state().is_filled(id, chunk)
+    }
+
     /// Whether the file has a chunk, and the entries that it lacks there. Ask before reading the file: an entry leaves
     /// memory only when the file has it.
     pub(crate) fn of_chunk(&self, id: ReplicaId, chunk: u32) -> (bool, Option<ChunkEntries>) {
         let state = self.state();
-        let is_filled = state.files.get(&id).is_some_and(|file| has_chunk(&file.filled, chunk));
-        (is_filled, state.deferred.get(&(id, chunk)).cloned())
+        (state.is_filled(id, chunk), state.deferred.get(&(id, chunk)).cloned())
     }
 
     /// The same for all chunks, for a checkpoint.
@@ -135,6 +139,10 @@ impl Entries {
 }
 
 impl State {
+    fn is_filled(&self, id: ReplicaId, chunk: u32) -> bool {
+        self.files.get(&id).is_some_and(|file| has_chunk(&file.filled, chunk))
+    }
+
     fn deferred_in(&self, id: ReplicaId) -> impl Iterator<Item = (&ChunkId, &ChunkEntries)> {
         self.deferred.range((id, 0)..=(id, u32::MAX))
     }
