@@ -12,6 +12,10 @@ use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
 use std::io;
 use std::ops::Range;
 
+/// Writes of up to this size arrive in memory of their own, so write-back can keep that. Larger ones and pulled extents
+/// would hold on to a whole buffer of their connection.
+const KEPT_BYTES_MAX: usize = 16 << 10;
+
 /// Puts the blocks in the order of the records, because a copy may read or replace what an earlier one has brought.
 /// Returns the number of bytes.
 pub(super) fn put_blocks(dir: &dyn Dir, data: &Blocks, records: &[Record]) -> io::Result<u64> {
@@ -28,8 +32,13 @@ pub(super) fn put_blocks(dir: &dyn Dir, data: &Blocks, records: &[Record]) -> io
             copy_blocks(dir, data, copy, &mut buffer)?;
             bytes += u64::from(copy.mask.count_ones()) * BLOCK_BYTES;
         }
+        let is_small_write = record.position.is_some() && record.body.data_bytes() <= KEPT_BYTES_MAX;
         for run in record.body.runs() {
-            data.put(run.byte_offset(), &run.data);
+            if is_small_write {
+                data.keep(run.byte_offset(), &run.data);
+            } else {
+                data.put(run.byte_offset(), &run.data);
+            }
             bytes += run.data.len() as u64;
         }
     }

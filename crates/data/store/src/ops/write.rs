@@ -97,7 +97,8 @@ impl Engine {
     /// the reserve, which is protected only because it is never promised to clients
     /// ([`Space::reserve_bytes`](crate::Space)).
     ///
-    /// All data goes through the journal. For large writes, [`Engine::place_write`] avoids that.
+    /// All data goes through the journal. For large writes, [`Engine::place_write`] avoids that. Data of up to 16 KiB is
+    /// kept until a checkpoint, so it should not be a part of a larger buffer.
     pub fn write(
         &mut self,
         id: ReplicaId,

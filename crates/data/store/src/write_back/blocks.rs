@@ -4,6 +4,7 @@
 //! clients wait, and a checkpoint could not leave out those that are applied after it has begun.
 
 use crate::format::BLOCK;
+use bytes::Bytes;
 use quoin_disk::File;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A block's offset in the data file, and its content.
-pub(super) type Block = (u64, Arc<[u8]>);
+pub(super) type Block = (u64, Bytes);
 
 /// The data file as it is with all applied records. Any thread may use it.
 pub(crate) struct Blocks {
@@ -22,9 +23,9 @@ pub(crate) struct Blocks {
 #[derive(Default)]
 struct Buffered {
     /// What the checkpoint in flight has yet to write.
-    writing: BTreeMap<u64, Arc<[u8]>>,
+    writing: BTreeMap<u64, Bytes>,
     /// What the next one will write.
-    newer: BTreeMap<u64, Arc<[u8]>>,
+    newer: BTreeMap<u64, Bytes>,
     /// In how many slots these are.
     newer_slots: usize,
 }
@@ -42,11 +43,19 @@ impl Blocks {
     /// Takes whole blocks of a durable record (E1). They are copied, so that they do not keep a larger buffer alive.
     pub(crate) fn put(&self, offset: u64, data: &[u8]) {
         for (offset, block) in (offset..).step_by(BLOCK).zip(data.chunks(BLOCK)) {
-            let (block, slot) = (Arc::from(block), offset - offset % EXTENT_BYTES);
-            let mut buffered = self.buffered();
-            buffered.newer_slots +=
-                usize::from(buffered.newer.range(slot..slot + EXTENT_BYTES).next().is_none());
-            buffered.newer.insert(offset, block);
+            self.keep(offset, &Bytes::copy_from_slice(block));
+        }
+    }
+
+    /// The same without a copy.
+    pub(crate) fn keep(&self, offset: u64, data: &Bytes) {
+        let slot = offset - offset % EXTENT_BYTES;
+        assert!(offset.is_multiple_of(BLOCK_BYTES) && data.len().is_multiple_of(BLOCK), "a part of a block");
+        assert!(offset + data.len() as u64 <= slot + EXTENT_BYTES, "the blocks at {offset} leave their slot");
+        let buffered = &mut *self.buffered();
+        buffered.newer_slots += usize::from(buffered.newer.range(slot..slot + EXTENT_BYTES).next().is_none());
+        for start in (0..data.len()).step_by(BLOCK) {
+            buffered.newer.insert(offset + start as u64, data.slice(start..start + BLOCK));
         }
     }
 
@@ -91,7 +100,7 @@ impl Blocks {
     }
 
     /// The newest version of each block of the range that is in memory.
-    fn find(&self, offset: u64, length: u64) -> BTreeMap<u64, Arc<[u8]>> {
+    fn find(&self, offset: u64, length: u64) -> BTreeMap<u64, Bytes> {
         let (buffered, mut found) = (self.buffered(), BTreeMap::new());
         for blocks in [&buffered.writing, &buffered.newer] {
             found.extend(blocks.range(offset..offset + length).map(|(at, block)| (*at, block.clone())));

@@ -4,6 +4,7 @@ use super::blocks::{Block, Blocks};
 use super::{ChangedMap, ChangedMaps, WriteBack, haste};
 use crate::format::BLOCK;
 use crate::maps::entry_file::EntryFile;
+use bytes::Bytes;
 use quoin_disk::File;
 use quoin_types::BLOCK_BYTES;
 use std::collections::VecDeque;
@@ -163,9 +164,9 @@ fn fill_gaps(file: &dyn File, slots: &mut [Vec<Block>]) {
         if is_read || file.read_at(&mut stored, start).is_ok() {
             let mut changed = std::mem::take(blocks).into_iter().peekable();
             let all = (start..).step_by(BLOCK).zip(stored.chunks(BLOCK));
-            blocks.extend(
-                all.map(|(at, old)| changed.next_if(|new| new.0 == at).unwrap_or_else(|| (at, old.into()))),
-            );
+            blocks.extend(all.map(|(at, old)| {
+                changed.next_if(|new| new.0 == at).unwrap_or_else(|| (at, Bytes::copy_from_slice(old)))
+            }));
         }
     }
 }

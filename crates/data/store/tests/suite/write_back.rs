@@ -66,6 +66,19 @@ fn reads_and_power_failures_between_the_steps_find_the_newest_data() {
 }
 
 #[test]
+fn only_the_memory_of_small_writes_is_kept_until_the_checkpoint() {
+    for (count, is_kept) in [(1, true), (4, true), (5, false)] {
+        let (_, mut engine) = disk(16);
+        let (checksums, data) = blocks(&vec![7; count]);
+        engine.write(ONE, Seq(1), 0, &checksums, data.clone()).unwrap();
+        sync(&mut engine);
+        assert_eq!(data.is_unique(), !is_kept, "{count} blocks");
+        checkpoint(&mut engine);
+        assert!(data.is_unique());
+    }
+}
+
+#[test]
 fn the_backlog_falls_with_each_step() {
     let mut engine = open_with(Arc::new(MemDir::new()), EXTENTS, 1 << 20);
     let job = scattered(&mut engine);
