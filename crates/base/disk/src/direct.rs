@@ -12,7 +12,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::io::{Errno, ReadWriteFlags, pread, pwritev2};
 use std::fs;
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,10 +30,16 @@ impl Direct {
     pub(crate) fn reopen(file: &fs::File, landing: Arc<Landing>) -> Option<Self> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
-        match retry(|| open(&*path, flags, Mode::empty())) {
+        let open_with = |flags: OFlags| retry(|| open(&*path, flags, Mode::empty()));
+        // Recording the time of a read may wait for the filesystem's journal. Only the file's owner can turn that off.
+        match open_with(flags | OFlags::NOATIME).or_else(|_| open_with(flags)) {
             Ok(file) => Some(Self { file: file.into(), landing, refused: AtomicBool::new(false) }),
             Err(_) => None,
         }
+    }
+
+    pub(crate) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        (!self.refused.load(Ordering::Relaxed)).then(|| self.file.as_fd())
     }
 
     /// Fills the buffer. `false` if that is left to the page cache, which also tells where the file ends.
@@ -142,7 +148,7 @@ impl Direct {
 }
 
 /// Whether a device can use the slice without a copy.
-fn is_aligned(slice: &[u8]) -> bool {
+pub(crate) fn is_aligned(slice: &[u8]) -> bool {
     slice.as_ptr().addr().is_multiple_of(DIRECT_BYTES as usize)
         && slice.len().is_multiple_of(DIRECT_BYTES as usize)
 }

@@ -1,7 +1,7 @@
 //! A directory that fails on demand.
 
 use crate::memory::concatenated;
-use crate::{Dir, File, Lock, MemDir, OpenMode, device_error};
+use crate::{Dir, File, Lock, MemDir, OpenMode, Queueing, device_error};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -158,6 +158,10 @@ impl Dir for FaultyDir {
     fn sync(&self) -> io::Result<()> {
         self.faults.check(Operation::Sync, "")?;
         self.inner.sync()
+    }
+
+    fn queueing(&self) -> Queueing {
+        self.inner.queueing()
     }
 
     fn lock(&self) -> io::Result<Lock> {

@@ -8,9 +8,11 @@
 
 #![allow(
     unsafe_code,
-    reason = "`sync_file_range` needs it; outside of this crate and `quoin_os` it is denied"
+    reason = "`sync_file_range` and AIO need it; outside of this crate and `quoin_os` it is denied"
 )]
 
+mod aio;
+mod aligned;
 mod block_cache;
 mod direct;
 mod faulty;
@@ -19,18 +21,22 @@ mod lock;
 mod memory;
 mod os;
 mod os_map;
+mod queue;
 mod resident;
 mod write_out;
 
+pub use aligned::aligned_copy;
 pub use faulty::{Effect, Fault, FaultyDir, Operation};
 pub use filesystem::Filesystem;
 pub use lock::{Lock, LockedFile, lock_file};
 pub use memory::MemDir;
 pub use os::OsDir;
+pub use queue::{IfBusy, Outcome, Queue, Queueing};
 
 use std::io::{self, IoSlice};
 use std::num::NonZeroU32;
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,6 +106,11 @@ pub trait Dir: Send + Sync {
     /// locked.
     fn lock(&self) -> io::Result<Lock>;
 
+    /// What a [`Queue`] for its files is made with.
+    fn queueing(&self) -> Queueing {
+        Queueing::Unsupported
+    }
+
     /// A number that changes if the filesystem is unmounted and mounted again without a reboot; `None` if unknown.
     fn mount_id(&self) -> Option<NonZeroU32> {
         None
@@ -131,6 +142,11 @@ pub trait File: Send + Sync {
     /// written through the cache is seen, too.
     fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_at(buffer, offset)
+    }
+
+    /// The descriptor with which a [`Queue`] bypasses the page cache; `None` if there is none.
+    fn direct_descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
     }
 
     /// Has the device begin to read the range into the page cache, and does not wait for it. If that fails, the reads

@@ -9,7 +9,7 @@
 
 use crate::block_cache::{BLOCK_BYTES as PAGE_BYTES, parts};
 use crate::direct::assert_direct;
-use crate::{Dir, File, Lock, OpenMode, device_error};
+use crate::{Dir, File, Lock, OpenMode, Queueing, device_error};
 use quoin_types::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -137,6 +137,10 @@ impl Dir for MemDir {
         let mut names = guard(&self.names);
         names.durable = names.now.clone();
         Ok(())
+    }
+
+    fn queueing(&self) -> Queueing {
+        Queueing::Model { seed: 1 }
     }
 
     fn lock(&self) -> io::Result<Lock> {

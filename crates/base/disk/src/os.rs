@@ -5,7 +5,7 @@ use crate::filesystem::{self, Filesystem};
 use crate::lock::{Lock, lock_file};
 use crate::os_map::{Maps, OsMap};
 use crate::write_out::{start_write_out, write_out};
-use crate::{Dir, File, OpenMode};
+use crate::{Dir, File, OpenMode, Queueing};
 use quoin_os::landing::Landing;
 use rustix::fs::{Advice as FileAdvice, FallocateFlags, SeekFrom, fadvise, fallocate, seek};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev};
@@ -13,6 +13,7 @@ use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::{NonZeroU32, NonZeroU64};
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -112,6 +113,10 @@ impl Dir for OsDir {
         fs::File::open(&self.path)?.sync_all()
     }
 
+    fn queueing(&self) -> Queueing {
+        Queueing::Kernel
+    }
+
     fn lock(&self) -> io::Result<Lock> {
         Ok(Lock::new(lock_file(&self.path.join(LOCK))?))
     }
@@ -165,6 +170,10 @@ impl File for OsFile {
             self.read_at(buffer, offset)?;
         }
         Ok(())
+    }
+
+    fn direct_descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.direct()?.descriptor()
     }
 
     fn prefetch(&self, range: Range<u64>) {

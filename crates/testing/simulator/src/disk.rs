@@ -1,7 +1,7 @@
 //! A simulated disk: a `MemDir` with switches for failures, losses of power and a full filesystem.
 
 use crate::filesystem::Filesystem;
-use quoin_disk::{Dir, File, Lock, MemDir, OpenMode, device_error};
+use quoin_disk::{Dir, File, Lock, MemDir, OpenMode, Queueing, device_error};
 use quoin_types::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -22,6 +22,8 @@ pub(crate) enum Failing {
 }
 
 const ANY_CALL_PERMILLE: u64 = 10;
+/// How often, in a thousand, the kernel gives a process no queue.
+const NO_QUEUE_PERMILLE: u64 = 200;
 
 /// The current faults of a disk.
 #[derive(Debug)]
@@ -294,6 +296,16 @@ impl Dir for SimDisk {
     fn sync(&self) -> io::Result<()> {
         self.check("", true)?;
         self.dir.sync()
+    }
+
+    fn queueing(&self) -> Queueing {
+        self.with(|switches| {
+            if switches.random.permille(NO_QUEUE_PERMILLE) {
+                Queueing::Unsupported
+            } else {
+                Queueing::Model { seed: switches.random.below(1 << 32) }
+            }
+        })
     }
 
     fn lock(&self) -> io::Result<Lock> {
