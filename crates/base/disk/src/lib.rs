@@ -21,6 +21,7 @@ mod lock;
 mod memory;
 mod os;
 mod os_map;
+mod processor_wait;
 mod queue;
 mod resident;
 mod write_out;
@@ -183,6 +184,12 @@ pub trait File: Send + Sync {
     /// Begins what [`File::write_out`] waits for, and returns how long that took.
     fn start_write_out(&self, _range: Range<u64>) -> io::Result<Duration> {
         Ok(Duration::ZERO)
+    }
+
+    /// How long the calling thread has waited for a processor so far, which is not the device's fault. Zero in memory, or
+    /// if that is unknown.
+    fn processor_wait(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Waits, so that others can use the device. Does nothing in memory.

@@ -4,6 +4,7 @@ use crate::direct::Direct;
 use crate::filesystem::{self, Filesystem};
 use crate::lock::{Lock, lock_file};
 use crate::os_map::{Maps, OsMap};
+use crate::processor_wait::processor_wait;
 use crate::write_out::{start_write_out, write_out};
 use crate::{Dir, File, OpenMode, Queueing};
 use quoin_os::landing::Landing;
@@ -223,6 +224,10 @@ impl File for OsFile {
 
     fn start_write_out(&self, range: Range<u64>) -> io::Result<Duration> {
         start_write_out(&self.file, range)
+    }
+
+    fn processor_wait(&self) -> Duration {
+        processor_wait().unwrap_or_default()
     }
 
     #[expect(clippy::disallowed_methods, reason = "the pause is the purpose")]

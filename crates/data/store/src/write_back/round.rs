@@ -101,6 +101,8 @@ impl Round {
         let WriteBack { blocks, data_sync, speed, .. } = &*self.shared;
         let haste = self.haste();
         let groups = if haste < 1.0 { 1 } else { 2 };
+        let was_idle = self.started.is_empty();
+        let waited_before = blocks.file().processor_wait();
         let mut took = Duration::ZERO;
         while self.started.len() < groups {
             let mut slots = blocks.next_to_write(speed.window(haste) / groups, WINDOW_BYTES / groups as u64);
@@ -113,6 +115,11 @@ impl Round {
         }
         let Some((range, places)) = self.started.pop_front() else { return Ok(None) };
         took += data_sync.watch(|file| file.write_out(range))?;
+        let waited = blocks.file().processor_wait().saturating_sub(waited_before);
+        speed.note_net(took.saturating_sub(waited), places);
+        if was_idle {
+            speed.note_latency(took);
+        }
         self.note(took, places);
         Ok(Some(took))
     }
