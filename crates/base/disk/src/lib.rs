@@ -34,6 +34,7 @@ pub use memory::MemDir;
 pub use os::OsDir;
 pub use queue::{IfBusy, Outcome, Queue, Queueing};
 
+use quoin_types::Moment;
 use std::io::{self, IoSlice};
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -184,6 +185,11 @@ pub trait File: Send + Sync {
     /// Begins what [`File::write_out`] waits for, and returns how long that took.
     fn start_write_out(&self, _range: Range<u64>) -> io::Result<Duration> {
         Ok(Duration::ZERO)
+    }
+
+    /// The clock by which to time the requests of a [`Queue`]. It stands still in memory.
+    fn now(&self) -> Moment {
+        Moment::ZERO
     }
 
     /// How long the calling thread has waited for a processor so far, which is not the device's fault. Zero in memory, or

@@ -8,6 +8,7 @@ use crate::processor_wait::processor_wait;
 use crate::write_out::{start_write_out, write_out};
 use crate::{Dir, File, OpenMode, Queueing};
 use quoin_os::landing::Landing;
+use quoin_types::Moment;
 use rustix::fs::{Advice as FileAdvice, FallocateFlags, SeekFrom, fadvise, fallocate, seek};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev};
 use std::fs;
@@ -224,6 +225,10 @@ impl File for OsFile {
 
     fn start_write_out(&self, range: Range<u64>) -> io::Result<Duration> {
         start_write_out(&self.file, range)
+    }
+
+    fn now(&self) -> Moment {
+        quoin_os::clock::now()
     }
 
     fn processor_wait(&self) -> Duration {

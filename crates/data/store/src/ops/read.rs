@@ -242,6 +242,7 @@ impl Engine {
     ) -> Result<ReadPlan, Error> {
         self.check_range(id, offset_bytes, length_bytes, READ_BYTES_MAX)?;
         self.statistics.reads += 1;
+        self.write_back.note_read(length_bytes);
         self.plan(id, view, offset_bytes, length_bytes, false)
     }
 

@@ -14,6 +14,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// A block's offset in the data file, and its content.
 pub(super) type Block = (u64, Bytes);
 
+/// The neighbours among blocks that are in order. One request writes each run.
+pub(super) fn runs(blocks: &[Block]) -> impl Iterator<Item = &[Block]> {
+    blocks.chunk_by(|a, b| a.0 + BLOCK_BYTES == b.0)
+}
+
 /// The data file as it is with all applied records. Any thread may use it.
 pub(crate) struct Blocks {
     file: Arc<dyn File>,
@@ -121,10 +126,10 @@ impl Blocks {
         std::mem::take(&mut buffered.newer_slots)
     }
 
-    /// The checkpoint's next blocks, by slot and in order: those of this many slots, or about this many bytes.
-    pub(super) fn next_to_write(&self, slots_max: usize, bytes_max: u64) -> Vec<Vec<Block>> {
+    /// The checkpoint's blocks from an offset on, by slot and in order: those of this many slots, or about this many bytes.
+    pub(super) fn next_to_write(&self, from: u64, slots_max: usize, bytes_max: u64) -> Vec<Vec<Block>> {
         let mut slots: Vec<Vec<Block>> = Vec::new();
-        for (count, (offset, block)) in self.buffered().writing.iter().enumerate() {
+        for (count, (offset, block)) in self.buffered().writing.range(from..).enumerate() {
             let is_full = slots.len() == slots_max || count as u64 * BLOCK_BYTES >= bytes_max;
             match slots.last_mut() {
                 Some(slot) if slot[0].0 / EXTENT_BYTES == offset / EXTENT_BYTES => {

@@ -7,6 +7,7 @@
 //! Until then, applied blocks wait in memory. Entries of live maps may be *deferred* for longer, over many checkpoints.
 
 mod blocks;
+mod direct;
 mod entries;
 mod round;
 mod speed;
@@ -19,6 +20,7 @@ use crate::format::Salt;
 use crate::maps::entry_file::EntryFile;
 use crate::maps::map_file::{CHUNK_BYTES, HEADER_BYTES};
 use crate::shared_sync::SharedSync;
+use direct::Direct;
 use entries::Entries;
 use quoin_disk::File;
 use quoin_types::ReplicaId;
@@ -31,6 +33,11 @@ use std::time::Duration;
 
 /// The most block data for one checkpoint. The journal alone is no limit, because short records may copy whole slots.
 const ROUND_BYTES_MAX: u64 = 64 << 20;
+/// For each byte that is read, so many are written back through the page cache, because a direct write evicts its blocks.
+/// Misses count, too: they may be the result of such evictions.
+const CACHED_PER_READ: u64 = 8;
+/// How much is still written that way after the reads have ended.
+const CACHED_BYTES_MAX: u64 = 2 * ROUND_BYTES_MAX;
 /// Up to this backlog, groups are small and far apart. Journal syncs, for which clients wait, then rarely meet them.
 const CALM: f64 = 0.4;
 /// From this backlog on, write-back is as fast as possible. Only above it are clients slowed down.
@@ -44,6 +51,10 @@ pub(crate) struct WriteBack {
     pub(crate) data_sync: Arc<SharedSync>,
     maps: Mutex<ChangedMaps>,
     speed: Speed,
+    /// Only the round in flight uses it.
+    direct: Mutex<Direct>,
+    /// How much to write through the page cache for the sake of reads. Only the engine's owner uses it.
+    bytes_to_cache: AtomicU64,
     /// The last known [`Engine::backlog`](crate::Engine::backlog).
     backlog: Share,
     /// How much of the last round is written.
@@ -85,6 +96,8 @@ impl WriteBack {
         Self {
             blocks: Arc::new(Blocks::new(data.clone())),
             entries: Entries::new(salt),
+            direct: Mutex::new(Direct::new(device.dir.clone(), data.clone())),
+            bytes_to_cache: AtomicU64::new(0),
             data_sync: SharedSync::new(data, device),
             maps: Mutex::default(),
             speed: Speed::unknown(),
@@ -137,6 +150,23 @@ impl WriteBack {
 
     pub(crate) fn set_budget(&self, time: Option<Duration>) {
         self.speed.set_budget(time);
+    }
+
+    pub(crate) fn note_read(&self, bytes: u64) {
+        let to_cache = self.bytes_to_cache.load(Relaxed) + bytes * CACHED_PER_READ;
+        self.bytes_to_cache.store(to_cache.min(CACHED_BYTES_MAX), Relaxed);
+    }
+
+    /// Counts the blocks of a round that begins, and returns whether enough is read to keep them in the page cache.
+    fn weigh_against_reads(&self) -> bool {
+        let (_, bytes) = self.blocks.waiting();
+        let left = self.bytes_to_cache.load(Relaxed).checked_sub(bytes);
+        self.bytes_to_cache.store(left.unwrap_or(0), Relaxed);
+        left.is_some()
+    }
+
+    fn direct(&self) -> MutexGuard<'_, Direct> {
+        self.direct.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn maps(&self) -> MutexGuard<'_, ChangedMaps> {

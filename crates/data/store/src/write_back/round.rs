@@ -1,6 +1,6 @@
 //! Writes everything that one checkpoint covers, group by group: first the maps, then the data.
 
-use super::blocks::{Block, Blocks};
+use super::blocks::{Block, runs};
 use super::{ChangedMap, ChangedMaps, WriteBack, haste};
 use crate::format::BLOCK;
 use crate::maps::entry_file::EntryFile;
@@ -32,8 +32,17 @@ pub(crate) struct Round {
     is_urgent: bool,
     places: usize,
     places_written: usize,
-    /// The groups of data that the device has, the oldest first: their range, and their number of places.
-    started: VecDeque<(Range<u64>, usize)>,
+    /// Whether reads need the data in the page cache.
+    keeps_cached: bool,
+    /// What the device has, the oldest first.
+    started: VecDeque<Group>,
+}
+
+/// The blocks of some slots. No two groups share a slot, and so none share a page of the cache.
+struct Group {
+    blocks: Vec<Block>,
+    range: Range<u64>,
+    places: usize,
 }
 
 impl Round {
@@ -42,10 +51,20 @@ impl Round {
         let changed = std::mem::take(&mut *shared.maps()).files.into_values();
         let few = if shared.speed.favours_long_requests() { 1 } else { FEW };
         let changed: Vec<ChangedMap> = changed.filter(|map| map.places.len() > few).collect();
+        let keeps_cached = shared.weigh_against_reads();
         let places =
             shared.blocks.begin_writing() + changed.iter().map(|map| map.places.len()).sum::<usize>();
         shared.progress.set(0.0);
-        Self { shared, changed, to_flush, is_urgent, places, places_written: 0, started: VecDeque::new() }
+        Self {
+            shared,
+            changed,
+            to_flush,
+            is_urgent,
+            places,
+            places_written: 0,
+            keeps_cached,
+            started: VecDeque::new(),
+        }
     }
 
     /// Writes the next group, and returns how long the device took; `None` at the end.
@@ -98,30 +117,69 @@ impl Round {
     /// Fills the window, and waits for its oldest group. At full haste it consists of two, so that the device still has
     /// one while the next is prepared. Otherwise it is meant to run empty.
     fn write_data(&mut self) -> io::Result<Option<Duration>> {
-        let WriteBack { blocks, data_sync, speed, .. } = &*self.shared;
+        let WriteBack { blocks, speed, .. } = &*self.shared;
         let haste = self.haste();
         let groups = if haste < 1.0 { 1 } else { 2 };
         let was_idle = self.started.is_empty();
         let waited_before = blocks.file().processor_wait();
         let mut took = Duration::ZERO;
         while self.started.len() < groups {
-            let mut slots = blocks.next_to_write(speed.window(haste) / groups, WINDOW_BYTES / groups as u64);
+            let from = self.started.back().map_or(0, |group| group.range.end);
+            let mut slots =
+                blocks.next_to_write(from, speed.window(haste) / groups, WINDOW_BYTES / groups as u64);
             if speed.favours_long_requests() {
                 fill_gaps(blocks.file(), &mut slots);
             }
-            let Some(range) = write(blocks, &slots.concat())? else { break };
-            took += data_sync.watch(|file| file.start_write_out(range.clone()))?;
-            self.started.push_back((range, slots.len()));
+            let places = slots.len();
+            let all: Vec<Block> = slots.into_iter().flatten().collect();
+            let Some(range) = span(&all) else { break };
+            let group = Group { blocks: all, range, places };
+            took += self.start(&group)?;
+            self.started.push_back(group);
         }
-        let Some((range, places)) = self.started.pop_front() else { return Ok(None) };
-        took += data_sync.watch(|file| file.write_out(range))?;
+        let Some(group) = self.started.pop_front() else {
+            assert!(self.shared.direct().is_idle(), "E3: the checkpoint's sync would miss a write");
+            return Ok(None);
+        };
+        took += self.finish(&group)?;
         let waited = blocks.file().processor_wait().saturating_sub(waited_before);
-        speed.note_net(took.saturating_sub(waited), places);
+        speed.note_net(took.saturating_sub(waited), group.places);
         if was_idle {
             speed.note_latency(took);
         }
-        self.note(took, places);
+        self.note(took, group.places);
         Ok(Some(took))
+    }
+
+    fn writes_directly(&self) -> bool {
+        self.shared.speed.is_fast() && !self.keeps_cached
+    }
+
+    /// Gives the device a group, and returns how long that took.
+    fn start(&self, group: &Group) -> io::Result<Duration> {
+        if self.writes_directly()
+            && let Some(took) = self.shared.direct().start(&group.blocks)
+        {
+            return Ok(took);
+        }
+        runs(&group.blocks).try_for_each(|run| write(self.shared.blocks.file(), run))?;
+        self.shared.data_sync.watch(|file| file.start_write_out(group.range.clone()))
+    }
+
+    /// Waits for the oldest group, and returns how long that took. Only then do its blocks leave memory: until a direct
+    /// write has ended, readahead may bring their old content into the page cache.
+    fn finish(&self, group: &Group) -> io::Result<Duration> {
+        let WriteBack { blocks, data_sync, .. } = &*self.shared;
+        let ended = self.shared.direct().finish_before(group.range.end);
+        // E4: a failure counts like that of a sync, so the next start does not trust the page cache.
+        let (took, refused) = data_sync.watch(|_| ended)?;
+        for run in runs(&group.blocks).filter(|run| refused.contains(&run[0].0)) {
+            write(blocks.file(), run)?;
+        }
+        // This is also how Linux reports an old page that it could not drop after a direct write.
+        let rest = data_sync.watch(|file| file.write_out(group.range.clone()))?;
+        blocks.written_before(group.range.end);
+        Ok(took + rest)
     }
 
     fn note(&mut self, took: Duration, places: usize) {
@@ -136,17 +194,17 @@ impl WriteBack {
     pub(crate) fn write_all(&self) -> io::Result<()> {
         self.blocks.begin_writing();
         *self.maps() = ChangedMaps::default();
-        write(&self.blocks, &self.blocks.next_to_write(usize::MAX, u64::MAX).concat()).map(drop)
+        let all = self.blocks.next_to_write(0, usize::MAX, u64::MAX).concat();
+        runs(&all).try_for_each(|run| write(self.blocks.file(), run))?;
+        self.blocks.written_before(u64::MAX);
+        Ok(())
     }
 }
 
-/// Moves the next blocks from memory to the page cache, neighbours together. Returns the range in which they are.
-fn write(blocks: &Blocks, group: &[Block]) -> io::Result<Option<Range<u64>>> {
-    for neighbours in group.chunk_by(|a, b| a.0 + BLOCK_BYTES == b.0) {
-        let slices: Vec<IoSlice<'_>> = neighbours.iter().map(|(_, block)| IoSlice::new(block)).collect();
-        blocks.file().write_vectored_at(&slices, neighbours[0].0)?;
-    }
-    Ok(span(group).inspect(|range| blocks.written_before(range.end)))
+/// Hands neighbouring blocks to the page cache.
+fn write(file: &dyn File, run: &[Block]) -> io::Result<()> {
+    let slices: Vec<IoSlice<'_>> = run.iter().map(|(_, block)| IoSlice::new(block)).collect();
+    file.write_vectored_at(&slices, run[0].0)
 }
 
 fn span(blocks: &[Block]) -> Option<Range<u64>> {

@@ -16,7 +16,7 @@ const WINDOW_TIME: Duration = Duration::from_millis(4);
 /// The fewest places in the window.
 const WINDOW_MIN: usize = 4;
 /// The most places in the window. If a fast device suddenly slows down, others wait for all of them.
-const WINDOW_MAX: usize = 32;
+pub(super) const WINDOW_MAX: usize = 32;
 /// The most without any haste. Each place also occupies a processor, for about 10 µs, while requests wait for it.
 const WINDOW_CALM: usize = 16;
 /// In this time, even a slow cloud disk (125 MB/s) transfers the average gap between two blocks of a slot.

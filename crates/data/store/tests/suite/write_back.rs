@@ -4,7 +4,7 @@ use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_store::{CheckpointJob, Engine, Error, Options};
-use quoin_types::{BootId, Seq, SnapshotId};
+use quoin_types::{BootId, Seq, SnapshotId, mark};
 use std::sync::Arc;
 
 const EXTENTS: u64 = 48;
@@ -109,6 +109,89 @@ fn a_failed_step_fails_the_checkpoint() {
         assert!(matches!(engine.commit(), Err(Error::Poisoned { .. })));
         assert_all(&mut try_open(Arc::new(dir.crash(1)), 2).unwrap().0, [1, 2, 1, 1, 3, 1]);
     }
+}
+
+/// An engine that has seen that its disk is fast.
+fn on_a_fast_disk(dir: Arc<dyn quoin_disk::Dir>) -> Engine {
+    let mut engine = open_with(dir, EXTENTS, 4 << 20);
+    write_each(&mut engine, 0..EXTENTS, 1);
+    checkpoint(&mut engine);
+    engine
+}
+
+/// Writes a number to blocks 0, 3 and 4 of each extent, and starts a checkpoint with two groups in flight.
+fn rewrite(engine: &mut Engine, value: u64) -> CheckpointJob {
+    write_each(engine, 0..EXTENTS, value);
+    for extent in 0..EXTENTS {
+        let seq = engine.replica(ONE).unwrap().position.0 + 1;
+        write(engine, ONE, seq, extent * 16 + 3, &[value; 2]).unwrap();
+    }
+    sync(engine);
+    engine.start_checkpoint(true).unwrap()
+}
+
+/// Runs a checkpoint, and returns whether it wrote around the page cache.
+fn is_direct(engine: &mut Engine, job: CheckpointJob) -> bool {
+    mark::take();
+    engine.finish_checkpoint(job.run()).unwrap();
+    mark::take().contains_key("write_back.direct")
+}
+
+#[test]
+fn direct_writes_may_end_in_any_order_or_be_refused() {
+    let dir = MemDir::new();
+    let mut engine = on_a_fast_disk(Arc::new(dir.clone()));
+    let job = rewrite(&mut engine, 2);
+    let check = |engine: &mut Engine, seed| {
+        assert_all(engine, [2, 0, 0, 2, 2, 0]);
+        assert_all(&mut try_open(Arc::new(dir.crash(seed)), 2).unwrap().0, [2, 0, 0, 2, 2, 0]);
+    };
+    mark::take();
+    for seed in (0..100).take_while(|_| job.step().is_some()) {
+        check(&mut engine, seed);
+    }
+    assert!(mark::take().contains_key("write_back.direct_refused"));
+    engine.finish_checkpoint(job.run()).unwrap();
+    (0..8).for_each(|seed| check(&mut engine, seed));
+}
+
+#[test]
+fn a_failed_direct_write_fails_the_checkpoint_and_loses_nothing() {
+    for (after, effect) in [(0, Effect::InputOutput), (17, Effect::Half), (2 * EXTENTS - 1, Effect::NoSpace)]
+    {
+        let dir = MemDir::new();
+        let faulty = FaultyDir::new(dir.clone());
+        let mut engine = on_a_fast_disk(Arc::new(faulty.clone()));
+        let job = rewrite(&mut engine, 2);
+        faulty.inject(Fault { after, ..fault(Operation::Write, "data", effect) });
+        let done = job.run();
+        assert_all(&mut engine, [2, 0, 0, 2, 2, 0]);
+        assert!(engine.finish_checkpoint(done).is_err());
+        assert!(matches!(engine.commit(), Err(Error::Poisoned { .. })));
+        for image in [dir.process_crash(), dir.crash(after)] {
+            assert_all(&mut try_open(Arc::new(image), 2).unwrap().0, [2, 0, 0, 2, 2, 0]);
+        }
+    }
+}
+
+#[test]
+fn the_page_cache_is_used_while_clients_read() {
+    let mut engine = on_a_fast_disk(Arc::new(MemDir::new()));
+    let ways = [0, 1, EXTENTS / 2, 0].map(|reads| {
+        (0..reads).for_each(|extent| _ = read(&mut engine, ONE, extent * 16, 1));
+        let job = rewrite(&mut engine, 2);
+        is_direct(&mut engine, job)
+    });
+    assert_eq!(ways, [true, true, false, true]);
+}
+
+#[test]
+fn the_page_cache_is_used_without_a_queue() {
+    let dir = WatchedDir::default();
+    let mut engine = on_a_fast_disk(Arc::new(dir.clone()));
+    let job = rewrite(&mut engine, 2);
+    assert!(!is_direct(&mut engine, job));
+    assert_all(&mut try_open(Arc::new(dir.memory.crash(1)), 2).unwrap().0, [2, 0, 0, 2, 2, 0]);
 }
 
 /// A snapshot of many extents with one block each, and a function that writes another block to one of them.
