@@ -8,9 +8,11 @@
 
 #![allow(
     unsafe_code,
-    reason = "`sync_file_range` needs it; outside of this crate and `quoin_os` it is denied"
+    reason = "`sync_file_range` and AIO need it; outside of this crate and `quoin_os` it is denied"
 )]
 
+mod aio;
+mod aligned;
 mod block_cache;
 mod direct;
 mod faulty;
@@ -19,18 +21,24 @@ mod lock;
 mod memory;
 mod os;
 mod os_map;
+mod processor_wait;
+mod queue;
 mod resident;
 mod write_out;
 
+pub use aligned::aligned_copy;
 pub use faulty::{Effect, Fault, FaultyDir, Operation};
 pub use filesystem::Filesystem;
 pub use lock::{Lock, LockedFile, lock_file};
 pub use memory::MemDir;
 pub use os::OsDir;
+pub use queue::{IfBusy, Outcome, Queue, Queueing};
 
+use quoin_types::Moment;
 use std::io::{self, IoSlice};
 use std::num::NonZeroU32;
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,6 +108,11 @@ pub trait Dir: Send + Sync {
     /// locked.
     fn lock(&self) -> io::Result<Lock>;
 
+    /// What a [`Queue`] for its files is made with.
+    fn queueing(&self) -> Queueing {
+        Queueing::Unsupported
+    }
+
     /// A number that changes if the filesystem is unmounted and mounted again without a reboot; `None` if unknown.
     fn mount_id(&self) -> Option<NonZeroU32> {
         None
@@ -131,6 +144,11 @@ pub trait File: Send + Sync {
     /// written through the cache is seen, too.
     fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_at(buffer, offset)
+    }
+
+    /// The descriptor with which a [`Queue`] bypasses the page cache; `None` if there is none.
+    fn direct_descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
     }
 
     /// Has the device begin to read the range into the page cache, and does not wait for it. If that fails, the reads
@@ -167,6 +185,17 @@ pub trait File: Send + Sync {
     /// Begins what [`File::write_out`] waits for, and returns how long that took.
     fn start_write_out(&self, _range: Range<u64>) -> io::Result<Duration> {
         Ok(Duration::ZERO)
+    }
+
+    /// The clock by which to time the requests of a [`Queue`]. It stands still in memory.
+    fn now(&self) -> Moment {
+        Moment::ZERO
+    }
+
+    /// How long the calling thread has waited for a processor so far, which is not the device's fault. Zero in memory, or
+    /// if that is unknown.
+    fn processor_wait(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Waits, so that others can use the device. Does nothing in memory.

@@ -4,15 +4,18 @@ use crate::direct::Direct;
 use crate::filesystem::{self, Filesystem};
 use crate::lock::{Lock, lock_file};
 use crate::os_map::{Maps, OsMap};
+use crate::processor_wait::processor_wait;
 use crate::write_out::{start_write_out, write_out};
-use crate::{Dir, File, OpenMode};
+use crate::{Dir, File, OpenMode, Queueing};
 use quoin_os::landing::Landing;
+use quoin_types::Moment;
 use rustix::fs::{Advice as FileAdvice, FallocateFlags, SeekFrom, fadvise, fallocate, seek};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev};
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::{NonZeroU32, NonZeroU64};
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -112,6 +115,10 @@ impl Dir for OsDir {
         fs::File::open(&self.path)?.sync_all()
     }
 
+    fn queueing(&self) -> Queueing {
+        Queueing::Kernel
+    }
+
     fn lock(&self) -> io::Result<Lock> {
         Ok(Lock::new(lock_file(&self.path.join(LOCK))?))
     }
@@ -167,6 +174,10 @@ impl File for OsFile {
         Ok(())
     }
 
+    fn direct_descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.direct()?.descriptor()
+    }
+
     fn prefetch(&self, range: Range<u64>) {
         /// The kernel shortens longer advice to the device's readahead, and this is its default.
         const PIECE_BYTES: u64 = 128 << 10;
@@ -214,6 +225,14 @@ impl File for OsFile {
 
     fn start_write_out(&self, range: Range<u64>) -> io::Result<Duration> {
         start_write_out(&self.file, range)
+    }
+
+    fn now(&self) -> Moment {
+        quoin_os::clock::now()
+    }
+
+    fn processor_wait(&self) -> Duration {
+        processor_wait().unwrap_or_default()
     }
 
     #[expect(clippy::disallowed_methods, reason = "the pause is the purpose")]
