@@ -21,6 +21,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 const READERS: usize = 4;
 /// The number of threads that write data of whole extents. This many keep a device busy without a pause.
 const PLACERS: usize = 4;
+/// The most results that the node takes at once, so that its sessions get their turn.
+const BATCH_MAX: usize = 64;
 
 /// A job that has ended.
 pub(super) enum Done {
@@ -64,16 +66,20 @@ struct InFlight {
 }
 
 impl Finished {
-    pub(super) async fn recv(&mut self) -> Option<Done> {
-        let done = self.done.recv().await?;
-        let count = match done {
-            Done::Read(_) => &self.in_flight.reads,
-            Done::Sync(..) | Done::Place(_) => &self.in_flight.changes,
-            Done::Apply(_) | Done::Checkpoint(_) => &self.in_flight.write_back,
-            Done::Scrub(_) => return Some(done),
-        };
-        count.update(|count| count - 1);
-        Some(done)
+    /// Waits for a job to end, and takes all that have.
+    pub(super) async fn recv(&mut self) -> Option<Vec<Done>> {
+        let mut batch = Vec::new();
+        self.done.recv_many(&mut batch, BATCH_MAX).await;
+        for done in &batch {
+            let (count, jobs) = match done {
+                Done::Read(_) => (&self.in_flight.reads, 1),
+                Done::Sync(..) | Done::Place(_) => (&self.in_flight.changes, 1),
+                Done::Apply(_) | Done::Checkpoint(_) => (&self.in_flight.write_back, 1),
+                Done::Scrub(_) => continue,
+            };
+            count.update(|count| count - jobs);
+        }
+        (!batch.is_empty()).then_some(batch)
     }
 }
 

@@ -294,14 +294,16 @@ async fn await_brief_reads(shell: Rc<Shell>) {
 }
 
 impl Shell {
-    /// A job has ended.
-    fn done(&self, done: Done) {
-        match &done {
-            Done::Sync(_, time) => self.brief_syncs.took(*time),
-            Done::Checkpoint(_) => self.brief_syncs.checkpoint_runs(false),
-            _ => {}
+    /// Jobs have ended. Their answers are sent together.
+    fn done(&self, batch: Vec<Done>) {
+        for done in &batch {
+            match done {
+                Done::Sync(_, time) => self.brief_syncs.took(*time),
+                Done::Checkpoint(_) => self.brief_syncs.checkpoint_runs(false),
+                _ => {}
+            }
         }
-        self.event(|node, now| done.deliver(node, now));
+        self.event(|node, now| batch.into_iter().try_for_each(|done| done.deliver(node, now)));
     }
 
     /// Passes an event or a batch of them to the node, and carries out what it asks for. More may follow soon.
