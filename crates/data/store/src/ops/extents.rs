@@ -82,8 +82,7 @@ impl Engine {
     pub fn finish_extent(&mut self, plan: ExtentPlan) -> Result<ExtentOutcome, Error> {
         let extent = plan.extent;
         Ok(match self.verify(plan.plan)? {
-            Verdict::Good(data, _, entries) => {
-                let entry = entries.first().copied().unwrap_or(Entry::UNTOUCHED);
+            Verdict::Good(data, _, entry) => {
                 let Entry { version, zero_mask, checksums, .. } = entry;
                 ExtentOutcome::Data(ExtentContent { extent, version, zero_mask, checksums, data })
             }

@@ -1,4 +1,4 @@
-//! Reads. The owner plans them and verifies the data. Any thread may wait for the device.
+//! Reads. The owner plans them, and judges a mismatch. Any thread may wait for the device and verify the data.
 
 use crate::Error;
 use crate::apply::slot_data::Source;
@@ -49,6 +49,12 @@ struct Part {
     entry: Entry,
 }
 
+impl Part {
+    fn checksum(&self, block: u32) -> u32 {
+        if self.entry.is_zero(block) { ZERO_CHECKSUM } else { self.entry.checksums[block as usize] }
+    }
+}
+
 /// Neighbouring bytes of the data file, and their place in the buffer.
 struct Fetch {
     file_offset: u64,
@@ -77,8 +83,10 @@ impl ReadAhead {
 }
 
 enum Content {
-    /// The overlay has all of it in one piece, so nothing is copied.
+    /// All of the data. If the overlay has it in one piece, nothing is copied.
     Shared(Bytes),
+    /// The size of a small buffer that nothing has needed yet.
+    Unallocated(usize),
     Small(Vec<u8>),
     /// Memory that is used again, because the pages of a new buffer cost more than the read.
     Large(Chunk),
@@ -87,13 +95,16 @@ enum Content {
 impl Content {
     /// A buffer of this size, with any content.
     fn room(bytes: usize, landing: &Landing) -> Self {
-        if bytes < LARGE_BYTES_MIN { Self::Small(vec![0; bytes]) } else { Self::Large(landing.take(bytes)) }
+        if bytes < LARGE_BYTES_MIN { Self::Unallocated(bytes) } else { Self::Large(landing.take(bytes)) }
     }
 
     /// The buffer to be filled.
     fn buffer(&mut self) -> &mut [u8] {
+        if let Self::Unallocated(bytes) = *self {
+            *self = Self::Small(vec![0; bytes]);
+        }
         match self {
-            Self::Shared(_) => &mut [],
+            Self::Shared(_) | Self::Unallocated(_) => &mut [],
             Self::Small(buffer) => buffer,
             Self::Large(chunk) => chunk.unfilled(),
         }
@@ -103,6 +114,7 @@ impl Content {
     fn freeze(self) -> Bytes {
         match self {
             Self::Shared(data) => data,
+            Self::Unallocated(bytes) => vec![0_u8; bytes].into(),
             Self::Small(buffer) => buffer.into(),
             Self::Large(mut chunk) => {
                 let bytes = chunk.unfilled().len();
@@ -116,6 +128,13 @@ impl Content {
 enum Progress {
     Planned,
     Fetched,
+    /// With the checksum of each block.
+    Verified(Vec<u32>),
+    /// This block of this part does not match its checksum.
+    Mismatch {
+        part: usize,
+        block: u32,
+    },
     Failed(io::Error),
 }
 
@@ -142,7 +161,8 @@ pub enum ReadOutcome {
 
 /// The result of the verification.
 pub(crate) enum Verdict {
-    Good(Bytes, Vec<u32>, Vec<Entry>),
+    /// With the entry of the first extent.
+    Good(Bytes, Vec<u32>, Entry),
     Retry(ReadPlan),
     Mismatch(BlockIndex, Version),
 }
@@ -157,7 +177,7 @@ impl ReadPlan {
         }
         match &self.state {
             Progress::Planned => Ok(false),
-            Progress::Fetched => Ok(true),
+            Progress::Fetched | Progress::Verified(_) | Progress::Mismatch { .. } => Ok(true),
             Progress::Failed(error) => Err(Error::io("reading data")(error.kind().into())),
         }
     }
@@ -185,13 +205,41 @@ impl ReadPlan {
     /// Completes the read, waiting for the device. An error is reported by [`Engine::finish_read`].
     pub fn run(&mut self) {
         if self.is_direct {
-            return self.fetch(|file, buffer, offset| file.read_direct_at(buffer, offset).map(|()| true));
+            self.fetch(|file, buffer, offset| file.read_direct_at(buffer, offset).map(|()| true));
+        } else {
+            if self.fetches.len() > 1 && matches!(self.state, Progress::Planned) {
+                // The device works on all pieces while this thread waits for the first.
+                self.prefetch();
+            }
+            self.fetch(|file, buffer, offset| file.read_at(buffer, offset).map(|()| true));
         }
-        if self.fetches.len() > 1 && matches!(self.state, Progress::Planned) {
-            // The device works on all pieces while this thread waits for the first.
-            self.prefetch();
+        self.check();
+    }
+
+    /// Verifies the data, if it was just fetched. It cannot change afterwards.
+    fn check(&mut self) {
+        if matches!(self.state, Progress::Fetched) {
+            let data = std::mem::replace(&mut self.content, Content::Unallocated(0)).freeze();
+            self.state = self.compare(&data);
+            self.content = Content::Shared(data);
         }
-        self.fetch(|file, buffer, offset| file.read_at(buffer, offset).map(|()| true));
+    }
+
+    fn compare(&self, data: &[u8]) -> Progress {
+        let mut checksums = Vec::with_capacity((self.length / BLOCK_BYTES) as usize);
+        let mut start = 0;
+        for (index, part) in self.parts.iter().enumerate() {
+            for block in part.blocks.clone() {
+                let is_zero = part.entry.is_zero(block);
+                let expected = part.checksum(block);
+                if !is_zero && crc32fast::hash(&data[start..start + BLOCK]) != expected {
+                    return Progress::Mismatch { part: index, block };
+                }
+                checksums.push(expected);
+                start += if is_zero && self.compact { 0 } else { BLOCK };
+            }
+        }
+        Progress::Verified(checksums)
     }
 
     /// Has the device begin to read the data into the page cache.
@@ -289,7 +337,7 @@ impl Engine {
             return Ok(plan);
         }
         let mut content = Content::room(bytes, &self.landing);
-        self.fill_from_overlay(&mut plan, content.buffer());
+        self.fill_from_overlay(&mut plan, &mut content);
         plan.content = content;
         Ok(plan)
     }
@@ -308,27 +356,27 @@ impl Engine {
     }
 
     /// Fills in zeros and the data from the overlay, and lists the rest to be fetched.
-    fn fill_from_overlay(&self, plan: &mut ReadPlan, buffer: &mut [u8]) {
+    fn fill_from_overlay(&self, plan: &mut ReadPlan, content: &mut Content) {
         let mut start = 0;
-        for index in 0..plan.parts.len() {
-            let Part { blocks, entry, .. } = &plan.parts[index];
-            let (entry, blocks) = (*entry, blocks.clone());
-            for block in blocks {
+        let parts = std::mem::take(&mut plan.parts);
+        for Part { blocks, entry, .. } in &parts {
+            for block in blocks.clone() {
                 if entry.is_zero(block) && plan.compact {
                     continue;
                 }
                 match entry.slot_of(block).map(|slot| self.unapplied.source(slot, block)) {
                     Some(Source::Memory(data)) => {
-                        buffer[start..start + BLOCK].copy_from_slice(&data[..BLOCK]);
+                        content.buffer()[start..start + BLOCK].copy_from_slice(&data[..BLOCK]);
                     }
                     Some(Source::File(slot)) => {
                         plan.add_fetch(slot.byte_offset() + u64::from(block) * BLOCK_BYTES, start);
                     }
-                    None => buffer[start..start + BLOCK].fill(0),
+                    None => content.buffer()[start..start + BLOCK].fill(0),
                 }
                 start += BLOCK;
             }
         }
+        plan.parts = parts;
     }
 
     /// Ends a read. Every block is verified against the checksum with which it was written.
@@ -341,45 +389,26 @@ impl Engine {
     }
 
     pub(crate) fn verify(&mut self, mut plan: ReadPlan) -> Result<Verdict, Error> {
-        match std::mem::replace(&mut plan.state, Progress::Planned) {
-            Progress::Planned => {
-                plan.run();
-                if matches!(plan.state, Progress::Planned) {
-                    return Ok(Verdict::Retry(plan));
-                }
-                return self.verify(plan);
+        plan.run();
+        match plan.state {
+            Progress::Planned | Progress::Fetched => unreachable!("the plan has run"),
+            Progress::Failed(error) => Err(Error::io("reading data")(error)),
+            Progress::Verified(checksums) => {
+                let first = plan.parts.first().map_or(Entry::UNTOUCHED, |part| part.entry);
+                Ok(Verdict::Good(plan.content.freeze(), checksums, first))
             }
-            Progress::Failed(error) => return Err(Error::io("reading data")(error)),
-            Progress::Fetched => {}
-        }
-        let data = plan.content.freeze();
-        let mut checksums = Vec::with_capacity((plan.length / BLOCK_BYTES) as usize);
-        let mut start = 0;
-        for part in &plan.parts {
-            for block in part.blocks.clone() {
-                if part.entry.is_zero(block) {
-                    start += if plan.compact { 0 } else { BLOCK };
-                    checksums.push(ZERO_CHECKSUM);
-                    continue;
+            Progress::Mismatch { part, block } => {
+                let Part { extent, entry, .. } = plan.parts[part];
+                if self.look_up(self.map_of(plan.id, plan.view)?, extent)? != entry {
+                    // R3: a block that was overwritten during the read is not damaged.
+                    self.statistics.read_retries += 1;
+                    let again = self.plan(plan.id, plan.view, plan.offset, plan.length, plan.compact)?;
+                    return Ok(Verdict::Retry(again));
                 }
-                let expected = part.entry.checksums[block as usize];
-                if crc32fast::hash(&data[start..start + BLOCK]) != expected {
-                    let Part { extent, entry, .. } = *part;
-                    if self.look_up(self.map_of(plan.id, plan.view)?, extent)? != entry {
-                        // R3: a block that was overwritten during the read is not damaged.
-                        self.statistics.read_retries += 1;
-                        let again = self.plan(plan.id, plan.view, plan.offset, plan.length, plan.compact)?;
-                        return Ok(Verdict::Retry(again));
-                    }
-                    self.statistics.mismatches += 1;
-                    let block = BlockIndex(extent.first_block().0 + block);
-                    return Ok(Verdict::Mismatch(block, entry.version));
-                }
-                checksums.push(expected);
-                start += BLOCK;
+                self.statistics.mismatches += 1;
+                Ok(Verdict::Mismatch(BlockIndex(extent.first_block().0 + block), entry.version))
             }
         }
-        Ok(Verdict::Good(data, checksums, plan.parts.iter().map(|part| part.entry).collect()))
     }
 }
 
