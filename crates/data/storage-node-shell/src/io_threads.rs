@@ -1,6 +1,8 @@
 //! Threads that wait for the disk. The node's own thread waits only for brief syncs (`brief_syncs.rs`).
 
 use super::jobs::Jobs;
+use super::read_thread::{self, BATCH_READS_MAX, Reads};
+use quoin_disk::Queueing;
 use quoin_os::clock;
 use quoin_os::scheduling::Urgency;
 use quoin_service::busy_poll::Load;
@@ -17,8 +19,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// The number of threads that read.
-const READERS: usize = 4;
+/// There is a thread that reads for every two cores, within these limits.
+const READERS_MIN: usize = 4;
+const READERS_MAX: usize = 8;
 /// The number of threads that write data of whole extents. This many keep a device busy without a pause.
 const PLACERS: usize = 4;
 /// The most results that the node takes at once, so that its sessions get their turn.
@@ -32,6 +35,7 @@ pub(super) enum Done {
     Apply(ApplyDone),
     Checkpoint(CheckpointDone),
     Read(Box<ReadJob>),
+    Reads(Vec<ReadJob>),
     Scrub(Box<ScrubJob>),
 }
 
@@ -44,6 +48,7 @@ impl Done {
             Done::Apply(done) => node.on_applied(done, now),
             Done::Checkpoint(done) => node.on_checkpointed(done, now),
             Done::Read(job) => node.on_read_done(*job, now),
+            Done::Reads(jobs) => jobs.into_iter().try_for_each(|job| node.on_read_done(job, now)),
             Done::Scrub(job) => node.on_scrubbed(*job),
         }
     }
@@ -73,6 +78,7 @@ impl Finished {
         for done in &batch {
             let (count, jobs) = match done {
                 Done::Read(_) => (&self.in_flight.reads, 1),
+                Done::Reads(jobs) => (&self.in_flight.reads, jobs.len()),
                 Done::Sync(..) | Done::Place(_) => (&self.in_flight.changes, 1),
                 Done::Apply(_) | Done::Checkpoint(_) => (&self.in_flight.write_back, 1),
                 Done::Scrub(_) => continue,
@@ -89,7 +95,7 @@ pub(super) struct IoThreads {
     syncs: Sender<SyncJob>,
     applies: Sender<ApplyJob>,
     checkpoints: Sender<CheckpointJob>,
-    reads: Jobs<ReadJob>,
+    reads: Jobs<Reads>,
     scrubs: Sender<ScrubJob>,
     connects: UnboundedSender<(PullId, Source)>,
     connects_in: Cell<Option<UnboundedReceiver<(PullId, Source)>>>,
@@ -97,7 +103,7 @@ pub(super) struct IoThreads {
 }
 
 impl IoThreads {
-    pub(super) fn start() -> io::Result<(Self, Finished)> {
+    pub(super) fn start(queueing: Queueing, cores: usize) -> io::Result<(Self, Finished)> {
         let (done, done_in) = unbounded_channel();
         let places = Jobs::new();
         spawn_several("place", PLACERS, &places, &done, |job: PlaceJob| Done::Place(job.run()))?;
@@ -116,10 +122,12 @@ impl IoThreads {
             Done::Scrub(Box::new(job))
         })?;
         let reads = Jobs::new();
-        spawn_several("read", READERS, &reads, &done, |mut job: ReadJob| {
-            job.run();
-            Done::Read(Box::new(job))
-        })?;
+        for number in 0..(cores / 2).clamp(READERS_MIN, READERS_MAX) {
+            let jobs = reads.out();
+            let done = done.clone();
+            let thread = std::thread::Builder::new().name(format!("read-{number}"));
+            thread.spawn(move || read_thread::run(&jobs, &done, queueing))?;
+        }
         let (connects, connects_in) = unbounded_channel();
         let in_flight = Rc::default();
         let threads = Self {
@@ -158,7 +166,18 @@ impl IoThreads {
 
     pub(super) fn read(&self, job: ReadJob) {
         self.in_flight.reads.update(|count| count + 1);
-        self.reads.push(job);
+        self.reads.push(Reads::Blocking(Box::new(job)));
+    }
+
+    /// Takes jobs that are for a queue.
+    pub(super) fn read_queued(&self, mut jobs: Vec<ReadJob>) {
+        self.in_flight.reads.update(|count| count + jobs.len());
+        while jobs.len() > BATCH_READS_MAX {
+            self.reads.push(Reads::Queued(jobs.split_off(jobs.len() - BATCH_READS_MAX)));
+        }
+        if !jobs.is_empty() {
+            self.reads.push(Reads::Queued(jobs));
+        }
     }
 
     pub(super) fn scrub(&self, job: ScrubJob) {

@@ -60,6 +60,11 @@ impl<J> Drop for Jobs<J> {
 }
 
 impl<J> JobsOut<J> {
+    /// Takes the next job, if there is one and it is wanted.
+    pub(super) fn pop_if(&self, is_wanted: impl FnOnce(&J) -> bool) -> Option<J> {
+        self.0.lock().jobs.pop_front_if(|job| is_wanted(job))
+    }
+
     /// Waits for a job. Returns `None` when there will be no more.
     pub(super) fn pop(&self) -> Option<J> {
         let mut queue = self.0.lock();

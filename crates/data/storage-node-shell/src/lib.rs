@@ -1,7 +1,6 @@
 //! Runs a storage node: the sockets, timers and threads around the [`Node`] of `quoin_storage_node`. One thread owns
 //! the node and all its sockets, and a few others wait for the disk.
 
-mod brief_reads;
 mod brief_syncs;
 mod budget;
 mod cataloguer;
@@ -14,24 +13,26 @@ mod jobs;
 mod manager;
 mod metrics;
 mod peer;
+mod queued_reads;
+mod read_thread;
 mod scrub_file;
 mod start;
 mod turns;
 
 pub use config::Config;
 
-use brief_reads::BriefReads;
 use brief_syncs::BriefSyncs;
 use budget::{Budget, Resources};
 use connection::Listeners;
 use io_threads::{Done, IoThreads};
+use queued_reads::QueuedReads;
 use quoin_os::clock;
 use quoin_rpc::Managers;
 use quoin_service::alarm::Alarm;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_service::shutdown::Replacement;
 use quoin_storage_node::agent::Agent;
-use quoin_storage_node::node::{Fatal, Node, Output, PullId, ReadJob};
+use quoin_storage_node::node::{Fatal, Node, Output, PullId};
 use quoin_store::SyncJob;
 use quoin_transport::{Loans, Outbox, Routes, SharedMemory, SocketFile};
 use quoin_types::collections::{HashMap, HashSet};
@@ -100,9 +101,7 @@ struct Shell {
     budget: Budget,
     threads: IoThreads,
     brief_syncs: BriefSyncs,
-    brief_reads: RefCell<BriefReads<ReadJob>>,
-    /// Notified when one of those is added.
-    has_brief_read: Notify,
+    queued_reads: QueuedReads,
     /// The routes to peers. Their memory also takes the large data that arrives on any connection or that the store
     /// reads.
     routes: Routes,
@@ -157,7 +156,10 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         failed = admin => return Err(admin_failed(failed)),
     };
     metrics.set_ready();
-    let (threads, mut done) = IoThreads::start().map_err(RunError::io("cannot start the I/O threads"))?;
+    let queueing = started.dir.queueing();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let (threads, mut done) =
+        IoThreads::start(queueing, cores).map_err(RunError::io("cannot start the I/O threads"))?;
     let routes = Routes {
         memory: SharedMemory::new(started.node.engine().landing().clone(), local.is_some(), loans),
         local_sockets: config.local_sockets.clone(),
@@ -172,8 +174,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         budget,
         threads,
         brief_syncs: BriefSyncs::new(),
-        brief_reads: RefCell::new(BriefReads::new()),
-        has_brief_read: Notify::new(),
+        queued_reads: QueuedReads::default(),
         routes,
         managers: started.managers,
         agent: RefCell::new(started.agent),
@@ -192,7 +193,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     tokio::task::spawn_local(manager::run(shell.clone(), config.heartbeat_interval, started.cataloguer));
     tokio::task::spawn_local(connection::accept(shell.clone(), Listeners { tcp: listener, local }));
     tokio::task::spawn_local(tick(shell.clone(), metrics));
-    tokio::task::spawn_local(await_brief_reads(shell.clone()));
+    tokio::task::spawn_local(queued_reads::run(shell.clone(), queueing, cores));
     let scrubbing = shell.clone();
     let progress = move || scrubbing.node.borrow().as_ref().map(Node::scrub_progress);
     let scrub_saved = tokio::task::spawn_local(scrub_file::keep(started.dir, progress, stopping.clone()));
@@ -275,24 +276,6 @@ async fn tick(shell: Rc<Shell>, metrics: metrics::Metrics) {
     }
 }
 
-/// Passes brief reads to the node as they end.
-async fn await_brief_reads(shell: Rc<Shell>) {
-    loop {
-        shell.has_brief_read.notified().await;
-        while shell.brief_reads.borrow().len() > 0 {
-            // Lets polling begin, and the other tasks run.
-            tokio::task::yield_now().await;
-            let is_polling = shell.busy_poll.is_polling();
-            let (ended, slow) =
-                shell.brief_reads.borrow_mut().take(is_polling, clock::now(), ReadJob::misses_cache);
-            slow.into_iter().for_each(|job| shell.threads.read(job));
-            if !ended.is_empty() {
-                shell.event(|node, now| ended.into_iter().try_for_each(|job| node.on_read_done(job, now)));
-            }
-        }
-    }
-}
-
 impl Shell {
     /// Jobs have ended. Their answers are sent together.
     fn done(&self, batch: Vec<Done>) {
@@ -311,7 +294,7 @@ impl Shell {
         self.busy_poll.work_came(clock::now());
         self.handle(event);
         let mut unanswered = self.threads.awaited();
-        unanswered.requests += self.brief_reads.borrow().len();
+        unanswered.requests += self.queued_reads.count();
         self.busy_poll.work_done(unanswered);
     }
 
@@ -377,7 +360,8 @@ impl Shell {
                     self.brief_syncs.checkpoint_runs(true);
                     self.threads.checkpoint(job);
                 }
-                Output::Read(job) => self.read(job),
+                Output::Read(job) if job.is_for_queue() => self.queued_reads.push(job),
+                Output::Read(job) => self.threads.read(job),
                 Output::Scrub(job) => self.threads.scrub(job),
                 Output::SendPeer(id, message) => {
                     if let Some(outbox) = self.peers.borrow().get(&id).and_then(|peer| peer.outbox.as_ref()) {
@@ -404,16 +388,6 @@ impl Shell {
         let peers = self.peers.borrow();
         dirty_peers.iter().filter_map(|id| peers.get(id)?.outbox.as_ref()).for_each(Outbox::flush);
         own_sync
-    }
-
-    fn read(&self, job: ReadJob) {
-        let mut brief = self.brief_reads.borrow_mut();
-        if self.busy_poll.polls_for_reads() && brief.has_room() && job.begin_if_small() {
-            brief.push(job, clock::now());
-            self.has_brief_read.notify_one();
-        } else {
-            self.threads.read(job);
-        }
     }
 
     fn report(&self, note: fn(&mut Agent, ReplicaId), id: ReplicaId) {

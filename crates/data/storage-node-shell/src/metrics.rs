@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 type Read = fn(&Node) -> u64;
 
 /// Counters: name, help and value.
-const COUNTERS: [(&str, &str, Read); 20] = [
+const COUNTERS: [(&str, &str, Read); 21] = [
     ("writes", "Writes accepted", |node| node.counters().writes),
     ("write_bytes", "Bytes of volumes written", |node| node.counters().write_bytes),
     ("reads", "Reads served to gateways", |node| node.counters().reads),
@@ -42,6 +42,7 @@ const COUNTERS: [(&str, &str, Read); 20] = [
     ("journal_full", "Times that the node itself had to make room in a full journal", |node| {
         node.engine().statistics().journal_full
     }),
+    ("direct_reads", "Reads of gateways that bypassed the page cache", |node| node.counters().direct_reads),
     ("map_reads", "Reads of map entries that were not in the page cache", |node| node.counters().map_reads),
     ("held_batches", "Batches of writes that waited because the disk does not keep up", Node::held_batches),
 ];

@@ -102,6 +102,10 @@ impl DiskWatch {
         }
     }
 
+    pub(super) fn in_flight(&self, lane: Lane) -> usize {
+        self.queues[lane as usize].open.len()
+    }
+
     /// How long the disk has left its oldest request unanswered.
     pub(super) fn stuck_for(&self) -> Duration {
         self.longest(&[Lane::Read, Lane::Scrub, Lane::Place, Lane::Sync, Lane::Apply, Lane::Checkpoint])

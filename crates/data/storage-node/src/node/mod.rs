@@ -8,6 +8,7 @@
 mod accepting;
 mod blocks;
 mod budget;
+mod bypass;
 mod changes;
 mod credit;
 mod damage;
@@ -37,6 +38,7 @@ mod ticks;
 mod uncached;
 mod work;
 
+pub use bypass::DirectReads;
 pub use grants::Denied;
 pub use placement::{Assignment, Wanted};
 pub use pull::PullId;
@@ -47,6 +49,7 @@ pub use snapshots::KeptSnapshots;
 
 use accepting::Accepting;
 use budget::Budget;
+use bypass::Bypass;
 use credit::Session;
 use damage::Damages;
 use disk_watch::{DiskWatch, Lane};
@@ -160,6 +163,8 @@ pub struct Counters {
     pub repaired: u64,
     /// Times that map entries had to be read from the device first.
     pub map_reads: u64,
+    /// Reads of gateways that bypassed the page cache.
+    pub direct_reads: u64,
 }
 
 /// The limits on background work.
@@ -210,6 +215,7 @@ pub struct Node {
     pulls: Pulls,
     readers: Readers,
     scans: HashMap<ReplicaId, Scans>,
+    bypass: Bypass,
     damages: Damages,
     scrubber: Scrubber,
     disk_watch: DiskWatch,
@@ -275,6 +281,7 @@ impl Node {
             pulls: Pulls::new(limits.resync_bytes_per_second),
             readers: Readers::default(),
             scans: HashMap::default(),
+            bypass: Bypass::new(DirectReads::Never),
             damages: Damages::default(),
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
             disk_watch,

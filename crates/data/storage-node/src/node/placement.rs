@@ -131,6 +131,7 @@ impl Node {
         self.kept.remove(&id);
         self.lacking_room.remove(&id);
         self.scans.remove(&id);
+        self.bypass.forget(id);
         let lsn = self.engine.drop_replica(id)?;
         self.effects.at(lsn, Effect::Dropped(id));
         Ok(())

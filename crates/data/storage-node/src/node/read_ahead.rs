@@ -69,6 +69,11 @@ impl Scan {
 pub(super) struct Scans(Vec<Scan>);
 
 impl Scans {
+    /// `None` unless a read at this offset continues a scan; otherwise whether that scan is being read ahead.
+    pub(super) fn is_ahead_at(&self, offset: u64) -> Option<bool> {
+        self.0.iter().find(|scan| scan.is_continued_at(offset)).map(|scan| scan.requested > scan.end)
+    }
+
     /// Takes note of a read, and returns what to read ahead.
     fn note(&mut self, offset: u64, length: u64, missed: bool) -> Option<Window> {
         if let Some(index) = self.0.iter().position(|scan| scan.is_continued_at(offset)) {

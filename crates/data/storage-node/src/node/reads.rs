@@ -1,5 +1,6 @@
-//! Reads: served at once if the page cache has the data, otherwise by an I/O thread. All data is verified.
+//! Reads: served at once if the page cache has the data, otherwise by a queue or an I/O thread. All data is verified.
 
+use super::bypass::{DirectReads, Way, quick_us};
 use super::damage::{Site, extents};
 use super::disk_watch::Lane;
 use super::snapshots::view;
@@ -7,13 +8,17 @@ use super::stopwatch::{Stopwatch, Wait};
 use super::uncached::Then;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use bytes::Bytes;
+use quoin_disk::Queue;
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadAhead, ReadOutcome, ReadPlan, View};
 use quoin_types::limits::READ_BYTES_MAX;
-use quoin_types::{EXTENT_BYTES, Epoch, Moment, ReplicaId, Seq, SessionId};
+use quoin_types::{EXTENT_BYTES, Epoch, Moment, ReplicaId, Seq, SessionId, mark};
 use quoin_wire::{
     Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, ReadSnapshot, Refusal,
 };
 use std::ops::Range;
+
+/// How many reads of the current batch are counted at most as being ahead of another.
+const UNSENT_READS_MAX: usize = 32;
 
 /// A read that needs the disk. Call [`ReadJob::run`] on any thread, then [`Node::on_read_done`].
 pub struct ReadJob {
@@ -23,6 +28,9 @@ pub struct ReadJob {
     pub(super) number: u64,
     /// That of the request which needs it.
     pub(super) stopwatch: Stopwatch,
+    pub(super) is_for_queue: bool,
+    /// How long a fast disk would take at most, if this read says anything about that.
+    pub(super) quick_us: Option<u64>,
 }
 
 /// What to read, and for whom.
@@ -46,7 +54,14 @@ impl ReadJob {
     pub(super) const NO_SESSION: SessionId = SessionId(0);
 
     pub(super) fn new(session: SessionId, plan: PendingPlan) -> Self {
-        Self { session, plan, number: 0, stopwatch: Stopwatch::default() }
+        Self {
+            session,
+            plan,
+            number: 0,
+            stopwatch: Stopwatch::default(),
+            is_for_queue: false,
+            quick_us: None,
+        }
     }
 
     /// Reads from the disk; may block.
@@ -59,22 +74,32 @@ impl ReadJob {
         }
     }
 
-    /// Has the device begin a small read for a gateway, without waiting for it. Returns `false` for any other job,
-    /// and if the end of the read could not be seen.
-    pub fn begin_if_small(&self) -> bool {
-        match &self.plan {
-            PendingPlan::Blocks(read, plan)
-                if u64::from(read.length) <= EXTENT_BYTES && plan.knows_cache() =>
-            {
-                plan.prefetch();
+    /// Whether it should be [added to a queue](Self::add_to) instead of being run.
+    pub fn is_for_queue(&self) -> bool {
+        self.is_for_queue
+    }
+
+    /// Adds a job that [is for a queue](Self::is_for_queue). E2: the queue keeps it until the device is done.
+    pub fn add_to(self, queue: &mut Queue<Self>) {
+        let PendingPlan::Blocks(_, plan) = &self.plan else { panic!("this read is not for a queue") };
+        mark!("read.queued");
+        let (file, offset, length) = plan.request();
+        queue.read(file, offset, length, self);
+    }
+
+    /// Verifies the jobs that [`Queue::reap`] returns. They are then ready for [`Node::on_read_done`].
+    pub fn reap(queue: &mut Queue<Self>, wanted: usize) -> Vec<Self> {
+        let jobs = queue.reap(wanted).map(|(mut job, outcome)| {
+            if let PendingPlan::Blocks(_, plan) = &mut job.plan {
+                plan.complete(outcome);
             }
-            _ => return false,
-        }
-        true
+            job
+        });
+        jobs.collect()
     }
 
     /// Reads from the page cache. Returns whether the device is needed, too; if not, the job need not be run.
-    pub fn misses_cache(&mut self) -> bool {
+    fn misses_cache(&mut self) -> bool {
         let is_complete = match &mut self.plan {
             PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.try_cached(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.try_cached(),
@@ -86,6 +111,11 @@ impl ReadJob {
 }
 
 impl Node {
+    /// Sets which reads bypass the page cache. At first, only large ones do.
+    pub fn set_direct_reads(&mut self, mode: DirectReads) {
+        self.bypass.mode = mode;
+    }
+
     pub(super) fn on_read(&mut self, session: SessionId, read: Read) -> Result<(), Fatal> {
         let length = u64::from(read.length).min(READ_BYTES_MAX);
         if let Some(entries) = self.engine.uncached(read.replica, View::Live, read.offset, length)
@@ -103,21 +133,45 @@ impl Node {
             Err(refusal) => return self.read_refused(session, &read, refusal),
         }
         match self.engine.read(read.replica, View::Live, read.offset, u64::from(read.length)) {
-            Ok(plan) => {
-                let mut job = ReadJob::new(session, PendingPlan::Blocks(read, plan));
-                let missed = job.misses_cache();
-                let is_direct = matches!(&job.plan, PendingPlan::Blocks(_, plan) if plan.is_direct());
-                self.continue_read(job, missed)?;
-                // Reading ahead would take the following reads through the page cache.
-                self.read_ahead(&read, missed && !is_direct);
-                Ok(())
-            }
+            Ok(plan) => self.start_blocks(session, read, plan),
             Err(error) => {
                 let result = self.read_failed(&read, error)?;
                 self.reply_to_read(session, &read, result);
                 Ok(())
             }
         }
+    }
+
+    fn start_blocks(&mut self, session: SessionId, read: Read, plan: ReadPlan) -> Result<(), Fatal> {
+        let length = u64::from(read.length);
+        let scan = self.scans.get(&read.replica).and_then(|scans| scans.is_ahead_at(read.offset));
+        let has_choice =
+            self.bypass.is_open() && scan.is_none() && length <= EXTENT_BYTES && plan.suits_queue();
+        let way = if has_choice { self.bypass.choose(read.replica, read.offset) } else { Way::Cache };
+        let mut job = ReadJob::new(session, PendingPlan::Blocks(read, plan));
+        job.is_for_queue = way == Way::Direct;
+        // The device may have begun long ago with what is read ahead.
+        job.quick_us = (scan != Some(true)).then(|| self.quick_read_us(length));
+        let missed = job.is_for_queue || job.misses_cache();
+        if way == Way::Sample {
+            self.bypass.sampled(read.replica, missed);
+        }
+        let is_direct = matches!(&job.plan, PendingPlan::Blocks(_, plan) if plan.is_direct());
+        self.continue_read(job, missed)?;
+        // Reading ahead would take the following large reads through the page cache.
+        self.read_ahead(&read, missed && !is_direct);
+        Ok(())
+    }
+
+    /// How long a fast disk would take at most for a read that begins now.
+    pub(super) fn quick_read_us(&self, bytes: u64) -> u64 {
+        let unsent = self
+            .outputs
+            .iter()
+            .rev()
+            .take(UNSENT_READS_MAX)
+            .take_while(|output| matches!(output, Output::Read(_)));
+        quick_us(bytes, self.disk_watch.in_flight(Lane::Read) + unsent.count())
     }
 
     pub(super) fn on_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
@@ -145,13 +199,27 @@ impl Node {
         }
     }
 
-    /// An I/O thread has run a read.
+    /// An I/O thread has run a read, or a queue has ended it. One that no queue took comes back as an ordinary job.
     ///
     /// # Errors
     /// The disk failed.
     pub fn on_read_done(&mut self, job: ReadJob, now: Moment) -> Result<(), Fatal> {
         self.disk_watch.ended(Lane::Read, Some(job.number));
         self.stopwatch = job.stopwatch.after(Wait::Disk, now);
+        if let PendingPlan::Blocks(read, plan) = &job.plan {
+            if job.is_for_queue && plan.is_unread() {
+                mark!("read.queue_refuses");
+                // This counts as a hit, so that a filesystem which refuses everything is asked less often.
+                self.bypass.sampled(read.replica, false);
+                self.outputs.push(Output::Read(ReadJob { is_for_queue: false, quick_us: None, ..job }));
+                return Ok(());
+            }
+            self.counters.direct_reads += u64::from(job.is_for_queue || plan.is_direct());
+        }
+        if let Some(quick_us) = job.quick_us {
+            let took_us = self.stopwatch.times.disk_us - job.stopwatch.times.disk_us;
+            self.bypass.device_answered(u64::from(took_us) <= quick_us);
+        }
         if let PendingPlan::Blocks(Read { replica, length, .. }, _)
         | PendingPlan::Snapshot(ReadSnapshot { replica, length, .. }, _) = job.plan
         {

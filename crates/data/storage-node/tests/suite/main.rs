@@ -3,6 +3,7 @@
 mod checkpoints;
 mod credit;
 mod damage;
+mod direct_reads;
 mod held;
 mod orders;
 mod placement;

@@ -10,6 +10,7 @@ use crate::ops::write::parts;
 use crate::space::retired::ReadGuard;
 use crate::write_back::Blocks;
 use bytes::Bytes;
+use quoin_disk::{File, Outcome};
 use quoin_os::landing::{Chunk, Landing};
 use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, ReplicaId, Version};
@@ -198,7 +199,7 @@ impl ReadPlan {
     }
 
     /// Whether [`ReadPlan::try_cached`] succeeds once the page cache has the data. Some filesystems do not say.
-    pub fn knows_cache(&self) -> bool {
+    fn knows_cache(&self) -> bool {
         self.file.file().knows_cache()
     }
 
@@ -214,6 +215,38 @@ impl ReadPlan {
             self.fetch(|file, buffer, offset| file.read_at(buffer, offset).map(|()| true));
         }
         self.check();
+    }
+
+    /// Whether a [`quoin_disk::Queue`] can make the read: it is small, and one piece of the file has all its data.
+    pub fn suits_queue(&self) -> bool {
+        let [Fetch { file_offset, target }] = self.fetches.as_slice() else { return false };
+        matches!(self.content, Content::Unallocated(bytes) if bytes == target.len())
+            && self.knows_cache()
+            && self.file.is_in_file(*file_offset, target.len() as u64)
+    }
+
+    /// The file, offset and length of a plan that [suits a queue](Self::suits_queue). E2: keep the plan until the request
+    /// has ended.
+    pub fn request(&self) -> (Arc<dyn File>, u64, usize) {
+        let [Fetch { file_offset, target }] = self.fetches.as_slice() else { panic!("a read in pieces") };
+        (self.file.file_to_read(), *file_offset, target.len())
+    }
+
+    /// Takes the outcome of that request, and verifies the data.
+    pub fn complete(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Done(data) => {
+                self.state = self.compare(&data);
+                self.content = Content::Shared(data);
+            }
+            Outcome::Failed(error) => self.state = Progress::Failed(error),
+            Outcome::Refused => {}
+        }
+    }
+
+    /// Whether the data has yet to be read.
+    pub fn is_unread(&self) -> bool {
+        matches!(self.state, Progress::Planned)
     }
 
     /// Verifies the data, if it was just fetched. It cannot change afterwards.
@@ -243,7 +276,7 @@ impl ReadPlan {
     }
 
     /// Has the device begin to read the data into the page cache.
-    pub fn prefetch(&self) {
+    fn prefetch(&self) {
         self.fetches.iter().for_each(|fetch| fetch.prefetch(&self.file));
     }
 

@@ -50,6 +50,11 @@ impl Blocks {
         }
     }
 
+    /// The file itself, for a read that a queue makes.
+    pub(crate) fn file_to_read(&self) -> Arc<dyn File> {
+        self.file.clone()
+    }
+
     /// As [`File::read_at`], for whole blocks.
     pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.read(buffer, offset, |part, offset| self.file.read_at(part, offset).map(|()| true)).map(drop)

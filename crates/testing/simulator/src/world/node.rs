@@ -15,10 +15,11 @@ use crate::setup::Setup;
 use bytes::Bytes;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Answer, Reply, Request};
+use quoin_disk::{Dir, IfBusy, Queue};
 use quoin_storage_node::agent::{self, Agent};
 use quoin_storage_node::node as storage;
 use quoin_storage_node::node::{
-    Fatal, Limits, Node, NodeIdentity, PEER_CONNECT_MAX, PEER_SILENCE_MAX, PullId, ReadJob,
+    DirectReads, Fatal, Limits, Node, NodeIdentity, PEER_CONNECT_MAX, PEER_SILENCE_MAX, PullId, ReadJob,
 };
 use quoin_store::{
     ApplyJob, CheckpointJob, Engine, Identity, Opened, Options, PlaceJob, ScrubJob, SyncDone, SyncJob,
@@ -39,6 +40,8 @@ const RESTART_AFTER: Nanos = 100 * MILLISECOND;
 const JOB_MAX: Nanos = SECOND / 2;
 /// The shortest time from one scrub lap's start to the next. The disks are small.
 const SCRUB_INTERVAL: Duration = Duration::from_millis(300);
+/// Small, so that it is sometimes full.
+const READ_QUEUE_DEPTH: usize = 8;
 /// Small journals, which cause checkpoints long before they are due by age (15 seconds).
 pub(crate) fn options(setup: &Setup) -> Options {
     Options { journal_file_bytes: 256 << 10, journal_files: setup.journal_files, reserve_bytes: 1 << 20 }
@@ -52,6 +55,8 @@ enum Job {
     Apply(ApplyJob),
     Checkpoint(CheckpointJob),
     Read(ReadJob),
+    /// Any one of the reads in the queue ends.
+    Reap,
     Scrub(ScrubJob),
 }
 
@@ -89,6 +94,7 @@ struct Volatile {
     grants: grants::Shown,
     pulls: BTreeMap<ConnId, PullConn>,
     jobs: BTreeMap<u64, Job>,
+    read_queue: Option<Queue<ReadJob>>,
     next_job: u64,
     lanes: BTreeMap<Lane, Nanos>,
     /// When the device will have written the large data that it has, if that takes time.
@@ -356,6 +362,12 @@ impl World {
                 return self.restart_node_later(index);
             }
         }
+        process.volatile.read_queue =
+            Queue::new(process.disk.queueing(), READ_QUEUE_DEPTH, IfBusy::Refuse).ok();
+        if let Some(node) = &mut process.node {
+            let is_always = self.setup.uncached_permille > 0 && self.disk_random.one_in(2);
+            node.set_direct_reads(if is_always { DirectReads::Always } else { DirectReads::WhenCold });
+        }
         process.volatile.agent = Some(Agent::new(registration.clone(), HEARTBEAT));
         process.volatile.ticked_at = now;
         self.check_accepted_disk(disk);
@@ -487,7 +499,7 @@ impl World {
                 storage::Output::Sync(job) => self.queue_job(index, Job::Sync(job)),
                 storage::Output::Apply(job) => self.queue_job(index, Job::Apply(job)),
                 storage::Output::Checkpoint(job) => self.queue_job(index, Job::Checkpoint(job)),
-                storage::Output::Read(job) => self.queue_job(index, Job::Read(job)),
+                storage::Output::Read(job) => self.queue_read(index, job),
                 storage::Output::Scrub(job) => self.queue_job(index, Job::Scrub(job)),
                 storage::Output::ConnectPeer(id, source) => self.connect_peer(index, id, &source),
                 storage::Output::SendPeer(id, message) => {
@@ -715,13 +727,24 @@ impl World {
         });
     }
 
+    fn queue_read(&mut self, index: usize, job: ReadJob) {
+        let job = match &mut self.nodes[index].volatile.read_queue {
+            Some(queue) if job.is_for_queue() => {
+                job.add_to(queue);
+                Job::Reap
+            }
+            _ => Job::Read(job),
+        };
+        self.queue_job(index, job);
+    }
+
     fn queue_job(&mut self, index: usize, job: Job) {
         let latency = self.setup.disk_latency;
         let random = &mut self.disk_random;
         let (low, high) = match &job {
             Job::Sync(_) | Job::Synced(_) => (latency, latency * 4),
             Job::Checkpoint(_) => (latency * 2, latency * 20),
-            Job::Place(_) | Job::Read(_) | Job::Scrub(_) => (latency / 4, latency * 2),
+            Job::Place(_) | Job::Read(_) | Job::Reap | Job::Scrub(_) => (latency / 4, latency * 2),
             Job::Apply(_) => (latency / 8, latency),
         };
         let mut time = random.between(low, high);
@@ -734,7 +757,7 @@ impl World {
             Job::Sync(_) | Job::Synced(_) => Lane::Sync,
             Job::Apply(_) => Lane::Apply,
             Job::Checkpoint(_) => Lane::Checkpoint,
-            Job::Read(_) => Lane::Read(thread),
+            Job::Read(_) | Job::Reap => Lane::Read(thread),
             Job::Scrub(_) => Lane::Scrub,
         };
         // A sync covers only what was written before it began. Run at its beginning, it exposes code that counts on
@@ -779,7 +802,7 @@ impl World {
             return self.queue.push(process.hung_until, Event::Job { node: index, incarnation, number });
         }
         let never_ends = match process.volatile.jobs.get(&number) {
-            Some(Job::Read(_) | Job::Scrub(_)) => Some(Defect::ReadsHang),
+            Some(Job::Read(_) | Job::Reap | Job::Scrub(_)) => Some(Defect::ReadsHang),
             Some(Job::Sync(_) | Job::Synced(_)) => Some(Defect::SyncsHang),
             _ => None,
         };
@@ -795,12 +818,19 @@ impl World {
             return self.queue.push(next, Event::Job { node: index, incarnation, number });
         }
         let Some(job) = process.volatile.jobs.remove(&number) else { return };
+        let reaped = match (&job, &mut process.volatile.read_queue) {
+            (Job::Reap, Some(queue)) => ReadJob::reap(queue, 1),
+            _ => Vec::new(),
+        };
         self.node_event(index, |node, now| match job {
             Job::Place(job) => node.on_placed(job.run(), now),
             Job::Sync(job) => node.on_synced(job.run(), now),
             Job::Synced(done) => node.on_synced(done, now),
             Job::Apply(job) => node.on_applied(job.run(), now),
             Job::Checkpoint(job) => node.on_checkpointed(job.run(), now),
+            Job::Reap => reaped.into_iter().try_for_each(|job| node.on_read_done(job, now)),
+            // The process has no queue.
+            Job::Read(job) if job.is_for_queue() => node.on_read_done(job, now),
             Job::Read(mut job) => {
                 job.run();
                 node.on_read_done(job, now)

@@ -1,0 +1,143 @@
+//! Decides which reads bypass the page cache. This is only about speed: both ways give the same, verified data.
+//!
+//! Looking for data in the cache already starts a read into it, so the choice must be a guess. A read goes directly to a
+//! fast disk if its place was not read lately, and such reads of its replica usually miss the cache.
+
+use quoin_types::ReplicaId;
+use quoin_types::collections::HashMap;
+use quoin_types::random::mix;
+
+/// A read is quick if it ends within this time, and some more for its size and for each read ahead of it.
+const QUICK_US: u64 = 250;
+const QUICK_US_PER_KIB: u64 = 3;
+const QUICK_US_PER_READ: u64 = 50;
+/// A quick read adds two to a disk's speed, and another takes one away. The first few reads can show that it is slow.
+const SPEED_FAST: u8 = 4;
+const SPEED_AT_START: u8 = 10;
+/// A miss adds one to a replica's coldness, and a hit takes away this much. So it stays cold below one hit in five.
+const HIT_WEIGHT: u8 = 4;
+const COLD: u8 = 8;
+const COLDNESS_MAX: u8 = 16;
+/// One in so many reads of a cold replica goes through the cache. That measures the hit rate, and raises it if the data
+/// fits there.
+const SAMPLE_ONE_IN: u64 = 32;
+/// About how many reads are remembered.
+const RECENT_PLACES: usize = 1 << 14;
+
+/// Which small reads and scans bypass the page cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DirectReads {
+    /// None, as a shell without a [`quoin_disk::Queue`] needs it.
+    Never,
+    /// Those of cold data on a fast disk.
+    WhenCold,
+    /// All that can. Simulated volumes are too small to be cold.
+    Always,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Way {
+    Direct,
+    Cache,
+    /// Through the cache, with a call of [`Bypass::sampled`].
+    Sample,
+}
+
+pub(super) struct Bypass {
+    pub(super) mode: DirectReads,
+    speed: u8,
+    coldness: HashMap<ReplicaId, u8>,
+    /// Counts reads. Its hash picks the samples, because a fixed stride could meet the same places again and again.
+    reads: u64,
+    /// Fingerprints of places. Each has one position, and replaces whatever is there.
+    recent: Vec<u16>,
+}
+
+/// The longest time that a fast disk takes for a read.
+pub(super) fn quick_us(bytes: u64, reads_ahead: usize) -> u64 {
+    QUICK_US + bytes / 1024 * QUICK_US_PER_KIB + reads_ahead as u64 * QUICK_US_PER_READ
+}
+
+impl Bypass {
+    pub(super) fn new(mode: DirectReads) -> Self {
+        Self {
+            mode,
+            speed: SPEED_AT_START,
+            coldness: HashMap::default(),
+            reads: 0,
+            recent: vec![0; RECENT_PLACES],
+        }
+    }
+
+    /// Whether any read may bypass the cache now.
+    pub(super) fn is_open(&self) -> bool {
+        match self.mode {
+            DirectReads::Never => false,
+            DirectReads::WhenCold => self.speed >= SPEED_FAST,
+            DirectReads::Always => true,
+        }
+    }
+
+    pub(super) fn device_answered(&mut self, was_quick: bool) {
+        self.speed = if was_quick { self.speed.saturating_add(2) } else { self.speed.saturating_sub(1) };
+    }
+
+    /// The way for a read that could take either.
+    pub(super) fn choose(&mut self, id: ReplicaId, offset: u64) -> Way {
+        if self.mode == DirectReads::Always {
+            return Way::Direct;
+        }
+        let hash = mix(mix(id.0) ^ offset);
+        let fingerprint = (hash >> 48) as u16 | 1;
+        if std::mem::replace(&mut self.recent[hash as usize % RECENT_PLACES], fingerprint) == fingerprint {
+            return Way::Cache;
+        }
+        self.reads += 1;
+        let is_cold = *self.coldness.entry(id).or_default() >= COLD;
+        if is_cold && !mix(self.reads).is_multiple_of(SAMPLE_ONE_IN) { Way::Direct } else { Way::Sample }
+    }
+
+    pub(super) fn sampled(&mut self, id: ReplicaId, missed: bool) {
+        if let Some(coldness) = self.coldness.get_mut(&id) {
+            *coldness =
+                if missed { COLDNESS_MAX.min(*coldness + 1) } else { coldness.saturating_sub(HIT_WEIGHT) };
+        }
+    }
+
+    pub(super) fn forget(&mut self, id: ReplicaId) {
+        self.coldness.remove(&id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads each block once, and returns how many reads bypassed the cache.
+    fn pass(bypass: &mut Bypass, cached: &mut [bool]) -> usize {
+        let mut direct = 0;
+        for (block, is_cached) in (0_u64..).zip(cached) {
+            match bypass.choose(ReplicaId(1), block * 4096) {
+                Way::Direct => direct += 1,
+                Way::Cache => *is_cached = true,
+                Way::Sample => bypass.sampled(ReplicaId(1), !std::mem::replace(is_cached, true)),
+            }
+        }
+        direct
+    }
+
+    #[test]
+    fn cold_data_bypasses_the_cache_until_it_is_read_again() {
+        let mut bypass = Bypass::new(DirectReads::WhenCold);
+        let mut cached = [false; 500];
+        assert!(pass(&mut bypass, &mut cached) > 450);
+        assert!(pass(&mut bypass, &mut cached) < 50);
+    }
+
+    #[test]
+    fn more_data_than_is_remembered_gets_cached_too() {
+        let mut bypass = Bypass::new(DirectReads::WhenCold);
+        let mut cached = vec![false; 8 * RECENT_PLACES];
+        assert!((0..16).any(|_| pass(&mut bypass, &mut cached) == 0));
+    }
+}
