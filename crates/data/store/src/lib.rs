@@ -48,7 +48,7 @@ pub use offline::dump::dump;
 pub use offline::report::{Part, Problem, Progress, Report};
 pub use ops::extents::{ExtentContent, ExtentOutcome, ExtentPlan};
 pub use ops::placement::{PlaceDone, PlaceId, PlaceJob};
-pub use ops::read::{ReadAhead, ReadOutcome, ReadPlan};
+pub use ops::read::{ReadAhead, ReadOutcome, ReadPlan, ReadWindow};
 pub use ops::scrub::{Damage, Harm, Scrub, ScrubJob, ScrubReport};
 pub use ops::snapshot::Snapshot;
 pub use options::{Identity, Lsn, Opened, Options, Space, Statistics};

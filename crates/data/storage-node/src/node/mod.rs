@@ -36,6 +36,7 @@ mod survey;
 mod sync_policy;
 mod ticks;
 mod uncached;
+mod windows;
 mod work;
 
 pub use bypass::DirectReads;
@@ -75,6 +76,7 @@ use stopwatch::{Moved, Stopwatch, Wait};
 use survey::SurveyPace;
 use sync_policy::SyncPolicy;
 use uncached::Then;
+use windows::Windows;
 use work::Work;
 
 /// A disk that has changed gets a checkpoint after this time even if its journal has room. So trimmed space comes back,
@@ -215,6 +217,7 @@ pub struct Node {
     pulls: Pulls,
     readers: Readers,
     scans: HashMap<ReplicaId, Scans>,
+    windows: Windows,
     bypass: Bypass,
     damages: Damages,
     scrubber: Scrubber,
@@ -281,6 +284,7 @@ impl Node {
             pulls: Pulls::new(limits.resync_bytes_per_second),
             readers: Readers::default(),
             scans: HashMap::default(),
+            windows: Windows::default(),
             bypass: Bypass::new(DirectReads::Never),
             damages: Damages::default(),
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
@@ -650,6 +654,7 @@ impl Node {
         let requests = self.requests();
         self.is_quiet = requests == std::mem::replace(&mut self.requests_seen, requests);
         self.tick_work(now);
+        self.windows.tick(now);
         self.disk_watch.tick(now);
         self.disk_watch.checkpoint_is_at(self.engine.checkpoint_progress());
         if let Some(fail) = self.disk_watch.take_change() {

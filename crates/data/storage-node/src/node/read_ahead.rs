@@ -1,6 +1,6 @@
 //! Notices sequential reads of a replica, and has the device read what follows them.
 //!
-//! This only fills the page cache. Every read is still planned and verified by itself, so a wrong guess costs nothing
+//! This fills the page cache, or [`super::windows`]. Every read still looks at the map, so a wrong guess costs nothing
 //! but the device's time.
 
 use super::reads::PendingPlan;
@@ -60,6 +60,10 @@ impl Scan {
             // Until a scan has come here for a second stripe, the gateway may be reading that from another voter.
             end = end.min((offset + 1).next_multiple_of(STRIPE_BYTES));
         }
+        if ahead == AHEAD_BYTES_MAX {
+            // Every long scan then has the same windows, and can tell whether an earlier one has read them.
+            end = end.min((self.requested + 1).next_multiple_of(READ_BYTES_MAX));
+        }
         (self.requested < end).then(|| Window { start: std::mem::replace(&mut self.requested, end), end })
     }
 }
@@ -101,6 +105,9 @@ impl Node {
     }
 
     pub(super) fn plan_read_ahead(&mut self, id: ReplicaId, window: Window) {
+        if self.begin_window(id, window.start..window.end) {
+            return;
+        }
         if let Some(ahead) = self.engine.read_ahead(id, window.start..window.end) {
             mark!("read.ahead");
             self.outputs.push(Output::Read(ReadJob::new(ReadJob::NO_SESSION, PendingPlan::Ahead(ahead))));

@@ -6,6 +6,7 @@ use super::disk_watch::Lane;
 use super::snapshots::view;
 use super::stopwatch::{Stopwatch, Wait};
 use super::uncached::Then;
+use super::windows::Span;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use bytes::Bytes;
 use quoin_disk::Queue;
@@ -47,6 +48,8 @@ pub(super) enum PendingPlan {
     Entries(MapRead, Then),
     /// Blocks that nobody has asked for yet.
     Ahead(ReadAhead),
+    /// The same, for the node's own memory.
+    Window(Span, ReadPlan),
 }
 
 impl ReadJob {
@@ -71,6 +74,11 @@ impl ReadJob {
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.run(),
             PendingPlan::Entries(entries, _) => entries.run(),
             PendingPlan::Ahead(ahead) => ahead.run(),
+            PendingPlan::Window(_, plan) => {
+                plan.run_ahead();
+                // Otherwise it has not waited for the device.
+                self.quick_us = self.quick_us.filter(|_| plan.is_direct());
+            }
         }
     }
 
@@ -103,7 +111,7 @@ impl ReadJob {
         let is_complete = match &mut self.plan {
             PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.try_cached(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.try_cached(),
-            PendingPlan::Entries(..) | PendingPlan::Ahead(_) => Ok(false),
+            PendingPlan::Entries(..) | PendingPlan::Ahead(_) | PendingPlan::Window(..) => Ok(false),
         };
         // After an error, finishing the read returns it again, and handles it.
         matches!(is_complete, Ok(false))
@@ -131,6 +139,10 @@ impl Node {
         match self.may_read(&read) {
             Ok(()) => {}
             Err(refusal) => return self.read_refused(session, &read, refusal),
+        }
+        if self.read_from_windows(session, &read) {
+            self.read_ahead(&read, true);
+            return Ok(());
         }
         match self.engine.read(read.replica, View::Live, read.offset, u64::from(read.length)) {
             Ok(plan) => self.start_blocks(session, read, plan),
@@ -241,6 +253,7 @@ impl Node {
             }
             PendingPlan::Entries(_, then) => self.entries_read(session, then),
             PendingPlan::Ahead(_) => Ok(()),
+            PendingPlan::Window(span, plan) => self.finish_window(span, plan),
         }
     }
 
@@ -315,7 +328,7 @@ impl Node {
         Ok(ReadResult::Mismatch { extent, version })
     }
 
-    fn reply_to_read(&mut self, session: SessionId, read: &Read, result: ReadResult) {
+    pub(super) fn reply_to_read(&mut self, session: SessionId, read: &Read, result: ReadResult) {
         let reply =
             ReadReply { id: read.id, replica: read.replica, result, times: Some(self.stopwatch.times) };
         self.send(session, Message::ReadReply(reply));
@@ -383,7 +396,7 @@ impl Node {
         refusal_or_fatal(error)
     }
 
-    fn may_read(&self, read: &Read) -> Result<(), Refusal> {
+    pub(super) fn may_read(&self, read: &Read) -> Result<(), Refusal> {
         let range = read.offset..read.offset + u64::from(read.length);
         self.may_read_range(read.replica, read.epoch, read.after, &range)
     }

@@ -20,7 +20,7 @@ pub(super) enum Wait {
 pub(super) struct Stopwatch {
     pub(super) times: NodeTimes,
     /// The time up to which they are counted.
-    at: Moment,
+    pub(super) at: Moment,
 }
 
 impl Stopwatch {

@@ -147,3 +147,39 @@ fn only_a_fast_disk_gets_direct_reads() {
         assert_eq!((any_for_queue, test.served()), (expected, 32), "{mode:?}, {read_us} µs");
     }
 }
+
+#[test]
+fn a_long_scan_bypasses_the_cache_once_and_sees_writes_just_ahead_of_it() {
+    const MIB: u64 = 1 << 20;
+    /// Some reads then need two windows.
+    const STEP: u64 = 96 << 10;
+    let mut test = Test::new(15 * MIB / EXTENT_BYTES, DirectReads::WhenCold);
+    let mut scan = || {
+        for offset in (0..15 * MIB).step_by(STEP as usize) {
+            if offset == 12 * MIB + STEP {
+                test.write(offset, BLOCK_BYTES);
+            }
+            test.rig.say(test.request(offset, STEP));
+            assert_eq!(test.served(), 1);
+        }
+        test.dir.data_reads().1
+    };
+    assert!(scan() < 12 * MIB);
+    assert!(scan() > 13 * MIB);
+}
+
+#[test]
+fn reads_wait_for_the_window_that_has_their_data() {
+    let mut test = Test::new(16, DirectReads::Always);
+    for extent in 0..5 {
+        if extent == 3 {
+            // This read starts the first window.
+            test.rig.hangs = |output| matches!(output, Output::Read(_));
+        }
+        test.rig.say(test.request(extent * EXTENT_BYTES, EXTENT_BYTES));
+    }
+    assert_eq!(test.served(), 3);
+    test.rig.stop_hanging();
+    assert_eq!(test.served(), 2);
+    assert_eq!(test.dir.data_reads().0, 4, "the last read has not used the page cache");
+}

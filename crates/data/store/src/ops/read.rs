@@ -1,5 +1,9 @@
 //! Reads. The owner plans them, and judges a mismatch. Any thread may wait for the device and verify the data.
 
+mod window;
+
+pub use window::ReadWindow;
+
 use crate::Error;
 use crate::apply::slot_data::Source;
 use crate::engine::Engine;
