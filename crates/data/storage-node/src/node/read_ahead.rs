@@ -1,6 +1,6 @@
 //! Notices sequential reads of a replica, and has the device read what follows them.
 //!
-//! This only fills the page cache. Every read is still planned and verified by itself, so a wrong guess costs nothing
+//! This fills the page cache, or [`super::windows`]. Every read still looks at the map, so a wrong guess costs nothing
 //! but the device's time.
 
 use super::reads::PendingPlan;
@@ -60,6 +60,10 @@ impl Scan {
             // Until a scan has come here for a second stripe, the gateway may be reading that from another voter.
             end = end.min((offset + 1).next_multiple_of(STRIPE_BYTES));
         }
+        if ahead == AHEAD_BYTES_MAX {
+            // Every long scan then has the same windows, and can tell whether an earlier one has read them.
+            end = end.min((self.requested + 1).next_multiple_of(READ_BYTES_MAX));
+        }
         (self.requested < end).then(|| Window { start: std::mem::replace(&mut self.requested, end), end })
     }
 }
@@ -69,6 +73,11 @@ impl Scan {
 pub(super) struct Scans(Vec<Scan>);
 
 impl Scans {
+    /// `None` unless a read at this offset continues a scan; otherwise whether that scan is being read ahead.
+    pub(super) fn is_ahead_at(&self, offset: u64) -> Option<bool> {
+        self.0.iter().find(|scan| scan.is_continued_at(offset)).map(|scan| scan.requested > scan.end)
+    }
+
     /// Takes note of a read, and returns what to read ahead.
     fn note(&mut self, offset: u64, length: u64, missed: bool) -> Option<Window> {
         if let Some(index) = self.0.iter().position(|scan| scan.is_continued_at(offset)) {
@@ -96,6 +105,9 @@ impl Node {
     }
 
     pub(super) fn plan_read_ahead(&mut self, id: ReplicaId, window: Window) {
+        if self.begin_window(id, window.start..window.end) {
+            return;
+        }
         if let Some(ahead) = self.engine.read_ahead(id, window.start..window.end) {
             mark!("read.ahead");
             self.outputs.push(Output::Read(ReadJob::new(ReadJob::NO_SESSION, PendingPlan::Ahead(ahead))));
