@@ -320,13 +320,13 @@ impl Drop for Account {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
     use std::future::Future;
     use std::task::Poll;
     use std::time::Duration;
 
-    pub(crate) fn accounts(share_bytes: usize, total_bytes: usize) -> Rc<Accounts> {
+    fn accounts(share_bytes: usize, total_bytes: usize) -> Rc<Accounts> {
         Accounts::new(&ClientLimits {
             connections_max: usize::MAX,
             connections_per_address_max: usize::MAX,

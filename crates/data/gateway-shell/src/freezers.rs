@@ -5,6 +5,7 @@ use crate::front_end::Ended;
 use crate::shell::Shell;
 use crate::socket::ClientSocket;
 use bytes::{Bytes, BytesMut};
+use quoin_gateway::connections::Terms;
 use quoin_gateway::control::Description;
 use quoin_gateway::core::Freezer;
 use quoin_nbd::freeze::{Answer, Order};
@@ -59,8 +60,8 @@ pub(super) async fn serve(
     volume: Description,
 ) -> Result<(), Ended> {
     // The client has compared its disk with the attachment that it was told.
-    let epoch = shell.core.borrow().attachment(volume.id).map(|own| own.epoch);
-    if epoch != Some(volume.attachment.epoch) {
+    let current = shell.control.borrow().describe(&shell.core.borrow(), volume.id);
+    if Terms::default().is_outdated(&volume, current) {
         return Err(Ended::Fenced);
     }
     let freezer = Freezer(shell.freezers.next.replace(shell.freezers.next.get() + 1));

@@ -13,13 +13,14 @@
 //! answers of a batch are sent with one system call.
 
 use super::Shell;
-use super::clients::{ClientId, Identity, Link, Opened};
+use super::clients::{ClientId, Link};
 use super::metrics::TurnedAway;
 use super::socket::ClientSocket;
 use super::tickets::Waiting;
 use bytes::Bytes;
 use quoin_cipher::Cipher;
-use quoin_gateway::control::{AttachmentInfo, Description};
+use quoin_gateway::connections::{Connection, Opened, Terms};
+use quoin_gateway::control::Description;
 use quoin_gateway::core::{ANSWER_BYTES_MIN, ClientOperation, Core, Location, Reply, SnapshotRef};
 use quoin_os::clock;
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
@@ -65,11 +66,6 @@ pub(super) enum Pace {
 /// A client that wants to open a volume.
 pub(super) struct Caller {
     pub(super) socket: Rc<ClientSocket>,
-    /// The name under which an NBD client is reported. iSCSI sessions are reported by their target.
-    pub(super) nbd_peer: Option<String>,
-    pub(super) identity: Option<Identity>,
-    /// Whether it keeps data from one connection to the next, and looks at the attachment to tell if it may.
-    pub(super) keeps_data: bool,
     pub(super) pace: Pace,
     pub(super) front_end: Rc<dyn FrontEnd>,
 }
@@ -125,17 +121,15 @@ impl Ended {
 
 impl Client {
     /// Opens a volume, as it was described to the client, and disconnects the clients that this one replaces.
-    pub(super) fn open(shell: &Rc<Shell>, volume: &Description, caller: Caller) -> Result<Self, Ended> {
-        // The attachment may have changed while the client was told about it. From here on, a change disconnects the
-        // client.
-        let current =
-            shell.control.borrow().describe(&shell.core.borrow(), volume.id).ok_or(Ended::Fenced)?;
-        let missed_growth = caller.identity.is_some() && current.size_bytes != volume.size_bytes;
-        let continues = caller.keeps_data && volume.attachment.continues();
-        if is_outdated(volume.attachment, current.attachment, continues) || missed_growth {
-            return Err(Ended::Fenced);
-        }
-        Ok(Self::new(shell, Opened::Volume(volume.id), continues, volume.is_encrypted, caller))
+    pub(super) fn open(
+        shell: &Rc<Shell>,
+        volume: &Description,
+        terms: Terms,
+        caller: Caller,
+    ) -> Result<Self, Ended> {
+        let current = shell.control.borrow().describe(&shell.core.borrow(), volume.id);
+        let connection = Connection::to_volume(volume, current, terms).ok_or(Ended::Fenced)?;
+        Ok(Self::new(shell, connection, volume.is_encrypted, caller))
     }
 
     /// Opens a snapshot.
@@ -144,19 +138,17 @@ impl Client {
         of: SnapshotRef,
         location: Location,
         cipher: Option<Cipher>,
+        terms: Terms,
         caller: Caller,
     ) -> Self {
         let is_encrypted = cipher.is_some();
         shell.event(|core, now| core.open_snapshot(of, location, cipher, now));
-        Self::new(shell, Opened::Snapshot(of), false, is_encrypted, caller)
+        Self::new(shell, Connection::to_snapshot(of, terms), is_encrypted, caller)
     }
 
-    fn new(shell: &Rc<Shell>, opened: Opened, continues: bool, is_encrypted: bool, caller: Caller) -> Self {
+    fn new(shell: &Rc<Shell>, connection: Connection, is_encrypted: bool, caller: Caller) -> Self {
         let link = Rc::new(Link {
-            opened,
-            identity: caller.identity,
-            nbd_peer: caller.nbd_peer,
-            continues,
+            connection,
             pace: caller.pace,
             front_end: caller.front_end,
             outbox: Outbox::new(caller.socket.clone()),
@@ -189,10 +181,9 @@ impl Client {
         result
     }
 
-    /// The connection that replaced this one may have repeated its requests. If they also ran here later, they could
-    /// undo newer writes.
+    /// U2 also holds for requests that are postponed, or that a front end carries out by itself.
     fn check_open(&self) -> Result<(), Ended> {
-        if self.link.closed.is_cancelled() { Err(Ended::Fenced) } else { Ok(()) }
+        if self.link.connection.is_open() { Ok(()) } else { Err(Ended::Fenced) }
     }
 
     /// Whether a request waits for [`Client::room`].
@@ -240,7 +231,7 @@ impl Client {
     }
 
     fn is_volume_full(&self, core: &Core) -> bool {
-        match self.link.opened {
+        match self.link.connection.opened() {
             Opened::Volume(id) => core.is_full(id),
             Opened::Snapshot(of) => core.snapshot_in_flight_bytes(of) > self.shell.config.in_flight_bytes_max,
         }
@@ -250,7 +241,7 @@ impl Client {
     pub(super) fn withdraw(&self, core: &mut Core, is_meant: impl Fn(Tag) -> bool) {
         self.postponed.borrow_mut().retain(|(tag, _)| !is_meant(*tag));
         let is_meant = |waiting: &Waiting| waiting.client == self.id && is_meant(waiting.tag);
-        self.shell.clients.withdraw(core, self.link.opened, is_meant);
+        self.shell.clients.withdraw(core, self.link.connection.opened(), is_meant);
     }
 
     fn pass_on(&self, core: &mut Core, tag: Tag, mut operation: ClientOperation) -> Result<(), Ended> {
@@ -267,7 +258,7 @@ impl Client {
             begun: clock::now(),
             is_read: matches!(operation, ClientOperation::Read { .. }),
         };
-        if self.shell.clients.submit(core, self.link.opened, waiting, operation) {
+        if self.shell.clients.submit(core, &self.link.connection, waiting, operation) {
             Ok(())
         } else {
             Err(Ended::Fenced)
@@ -372,33 +363,12 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         self.shell.clients.remove(self.id);
-        if let Opened::Snapshot(of) = self.link.opened {
+        if let Opened::Snapshot(of) = self.link.connection.opened() {
             self.shell.handle(|core, now| {
                 self.withdraw(core, |_| true);
                 core.close_snapshot(of, now);
             });
         }
         self.shell.may_have_news.notify_one();
-    }
-}
-
-/// Whether a client must not rely on what it was told. Lost writes only matter to one that `continues` with earlier data.
-fn is_outdated(told: AttachmentInfo, current: AttachmentInfo, continues: bool) -> bool {
-    if continues { told != current } else { told.epoch != current.epoch }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quoin_types::{ClusterId, Epoch, VolumeId};
-
-    #[test]
-    fn a_loss_that_is_found_during_the_handshake_only_ends_a_client_that_continues() {
-        let (cluster, volume) = (ClusterId([1; 16]), VolumeId(1));
-        let told = AttachmentInfo { cluster, volume, epoch: Epoch(3), unbroken_since: Epoch(1) };
-        let (lossy, next) =
-            (AttachmentInfo { unbroken_since: Epoch(3), ..told }, AttachmentInfo { epoch: Epoch(4), ..told });
-        let ends = |continues| [told, lossy, next].map(|current| is_outdated(told, current, continues));
-        assert_eq!((ends(false), ends(true)), ([false, false, true], [false, true, true]));
     }
 }

@@ -4,12 +4,10 @@ use super::clients::Arriving;
 use super::{Gateway, Shell, keys};
 use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
-use quoin_gateway::control::{AttachFor, Description, OpenError, is_read_only};
-use quoin_gateway::convert;
+use quoin_gateway::control::{AttachFor, AttachStep, Attaching, Description, OpenError, is_read_only};
 use quoin_gateway::shards::REPORT_MAX;
 use quoin_rpc::is_unreachable;
 use quoin_types::{SnapshotId, VolumeId};
-use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -37,45 +35,53 @@ pub(super) async fn attach(
     client: &AttachFor,
     arriving: Option<&Arriving>,
 ) -> Result<Option<v1::Redirect>, OpenError> {
-    let Gateway { shell, shards, attaching, .. } = gateway;
-    let mut ciphers = Vec::new();
+    let Gateway { shell, shards, .. } = gateway;
+    let mut attaching = Attaching::new(client.clone(), arriving);
+    let mut step = AttachStep::Ask;
+    let mut lock = None;
     loop {
-        let request = || {
-            let (client, ciphers) = (client.clone(), ciphers.clone());
-            shards.ask(shards.shard_for(&client), move |shell| {
-                shell.control.borrow().attach_request(&shell.core.borrow(), &client, &ciphers)
-            })
+        step = match step {
+            AttachStep::Ask => ask(gateway, attaching.clone(), lock.is_some()).await?,
+            AttachStep::Lock => {
+                lock = Some(gateway.attaching.lock().await);
+                AttachStep::Ask
+            }
+            AttachStep::Call(request) => {
+                let request = *request;
+                let call = shell
+                    .managers
+                    .agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner()));
+                let reply = call.await.map_err(|status| open_error(&status))?;
+                super::manager::learn_nodes(shell, &reply.nodes);
+                attaching.on_reply(reply)
+            }
+            AttachStep::Unwrap(wrapped) => attaching.on_keys(keys::unwrap(shell, &wrapped).await?),
+            AttachStep::Start(reply) => {
+                let started = shards.ask(shards.place(&reply), move |shell| {
+                    shell.event(|core, now| {
+                        let connections = &mut *shell.clients.links.borrow_mut();
+                        attaching.start(&mut shell.control.borrow_mut(), core, connections, *reply, now)
+                    })
+                });
+                return started.await;
+            }
+            AttachStep::Done => return Ok(None),
         };
-        // First without the lock, whose holder may be waiting for a manager.
-        if request().await.is_none() {
-            return Ok(None);
-        }
-        let one_at_a_time = attaching.lock().await;
-        let is_late = |_| OpenError::new(Unavailable, "one of the gateway's threads does not answer");
-        let Some(request) = tokio::time::timeout(REPORT_MAX, request()).await.map_err(is_late)? else {
-            return Ok(None);
-        };
-        let call =
-            shell.managers.agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner()));
-        let reply = call.await.map_err(|status| open_error(&status))?;
-        // Neither a slow key service nor a slow shard may hold up other volumes. The next question to the shard comes
-        // after this reply.
-        drop(one_at_a_time);
-        super::manager::learn_nodes(shell, &reply.nodes);
-        let Some(wrapped) = convert::wrapped_keys(&reply) else {
-            let expected =
-                reply.volume.as_ref().map(|volume| VolumeId(volume.id)).zip(arriving.map(Arc::downgrade));
-            let started = shards.ask(shards.place(&reply), move |shell| {
-                if let Some((volume, client)) = expected {
-                    shell.clients.expect(volume, client);
-                }
-                shell
-                    .event(|core, now| shell.control.borrow_mut().on_attach_reply(core, reply, &ciphers, now))
-            });
-            return started.await;
-        };
-        ciphers = keys::unwrap(shell, &wrapped).await?;
+        lock = lock.filter(|_| step.keeps_lock());
     }
+}
+
+/// Asks the volume's shard for the next step. One that hangs must not keep the lock from other volumes.
+async fn ask(
+    Gateway { shards, .. }: &Gateway,
+    attaching: Attaching,
+    has_lock: bool,
+) -> Result<AttachStep, OpenError> {
+    let step = shards.ask(shards.shard_for(attaching.client()), move |shell| {
+        attaching.ask(&shell.control.borrow(), &shell.core.borrow(), has_lock)
+    });
+    let is_late = |_| OpenError::new(Unavailable, "one of the gateway's threads does not answer");
+    if has_lock { tokio::time::timeout(REPORT_MAX, step).await.map_err(is_late) } else { Ok(step.await) }
 }
 
 /// Describes a volume that is attached.

@@ -3,9 +3,10 @@
 //!
 //! [`core`] combines volumes and replication. [`control`] attaches volumes and reports to the cluster managers, whose
 //! messages [`convert`] translates. [`nbd`] and [`iscsi`] serve a volume in their protocols. A gateway may have several
-//! cores, and [`shards`] decides which has a volume.
+//! cores, and [`shards`] decides which has a volume. [`connections`] decides which clients must be disconnected.
 
 pub mod access;
+pub mod connections;
 pub mod control;
 pub mod convert;
 pub mod core;

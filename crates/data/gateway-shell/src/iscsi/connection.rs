@@ -7,6 +7,7 @@ use crate::metrics::TurnedAway;
 use crate::socket::ClientSocket;
 use bytes::BytesMut;
 use quoin_gateway::access::Grant;
+use quoin_gateway::connections::Terms;
 use quoin_gateway::core::Reply;
 use quoin_gateway::iscsi::login::Applicant;
 use quoin_gateway::iscsi::{Ending, SessionId, TaskId};
@@ -112,16 +113,9 @@ impl Connection {
         let (shell, socket, served) = (shell.clone(), socket.clone(), &answers.served);
         let volume = shell.control.borrow().describe(&shell.core.borrow(), served.volume.id);
         let volume = volume.filter(|_| !served.ended.is_cancelled());
-        let caller = Caller {
-            socket: socket.clone(),
-            nbd_peer: None,
-            identity: None,
-            keeps_data: false,
-            pace: Pace::Window,
-            front_end: answers,
-        };
+        let caller = Caller { socket: socket.clone(), pace: Pace::Window, front_end: answers };
         Ok(Self {
-            client: Client::open(&shell, &volume.ok_or(Ended::Fenced)?, caller)?,
+            client: Client::open(&shell, &volume.ok_or(Ended::Fenced)?, Terms::default(), caller)?,
             shell,
             socket,
             applicant,

@@ -6,20 +6,19 @@ mod transmission;
 
 pub(super) use access::{Access, watch_rules};
 
-use super::clients::{Arriving, Identity};
+use super::clients::Arriving;
 use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
 use super::socket::{ClientSocket, Peer, TlsStartError};
 use super::{Gateway, Shell, freezers};
 use bytes::{Bytes, BytesMut};
 use quoin_cipher::Cipher;
 use quoin_gateway::access::NbdRights;
+use quoin_gateway::connections::Terms;
 use quoin_gateway::control::Description;
 use quoin_gateway::core::{Location, Reply, SnapshotRef};
 use quoin_gateway::nbd::{ReplyTo, Sink};
 use quoin_gateway::shards::Shard;
-use quoin_nbd::{
-    ConnectionName, ContextKind, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission,
-};
+use quoin_nbd::{ContextKind, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
 use quoin_replication::writer::Failure;
 use quoin_service::admission::Permit;
 use quoin_transport::{Outbox, Queue};
@@ -153,25 +152,15 @@ async fn serve_session(
     Chosen { exported, export, negotiated }: Chosen,
     mut input: BytesMut,
 ) -> Result<(), Ended> {
-    let (identity, keeps_data) = (
-        negotiated.connection.map(|name| identity(name, &export.name, export.read_only)),
-        negotiated.knows_attachment,
-    );
+    let terms = Terms::nbd(&arriving, &export, &negotiated);
     let transmission = Transmission::new(&export, negotiated, Limits::default());
     let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
-    let caller = Caller {
-        socket: socket.clone(),
-        nbd_peer: Some(arriving.to_string()),
-        identity,
-        keeps_data,
-        pace: Pace::Socket,
-        front_end: answers.clone(),
-    };
+    let caller = Caller { socket: socket.clone(), pace: Pace::Socket, front_end: answers.clone() };
     let client = match exported {
         Exported::Freezer(volume) => return freezers::serve(shell, socket, volume).await,
-        Exported::Volume(volume) => Client::open(shell, &volume, caller)?,
+        Exported::Volume(volume) => Client::open(shell, &volume, terms, caller)?,
         Exported::Snapshot(of, location, cipher) => {
-            Client::open_snapshot(shell, of, location, cipher, caller)
+            Client::open_snapshot(shell, of, location, cipher, terms, caller)
         }
     };
     drop(arriving);
@@ -179,23 +168,5 @@ async fn serve_session(
     tokio::select! {
         result = session.run(&mut input) => result,
         ended = client.ended() => Err(ended),
-    }
-}
-
-/// A connection replaces others only if they are to the same export, with the same rights. Every user of a machine can
-/// learn its name, and one who may only read must not be able to disconnect a writer.
-fn identity(name: ConnectionName, export: &str, read_only: bool) -> Identity {
-    let client = [&name.client[..], &[u8::from(read_only)], export.as_bytes()].concat();
-    Identity { client, process: name.process, connection: name.number }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_client_that_may_only_read_is_not_taken_for_a_writer_of_the_same_name() {
-        let name = ConnectionName { client: [7; 16], process: 1, number: 0 };
-        assert_ne!(identity(name, "v", true).client, identity(name, "v", false).client);
     }
 }

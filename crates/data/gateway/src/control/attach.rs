@@ -56,10 +56,7 @@ impl Control {
     }
 
     /// The request that attaches a client's volume; `None` if it is attached already.
-    ///
-    /// Only one such request may be in flight, so that a second client of the same volume finds it attached. Pass the
-    /// reply to [`Control::on_attach_reply`], unless it has [wrapped keys](convert::wrapped_keys). Then unwrap those,
-    /// and ask again with their `ciphers`.
+    /// [`Attaching`](super::Attaching) decides when it is sent.
     pub fn attach_request(
         &self,
         core: &Core,

@@ -3,12 +3,14 @@
 //! I/O path.
 
 mod attach;
+mod attaching;
 mod clients;
 mod heartbeat;
 mod key_orders;
 mod open;
 
 pub use attach::{AttachFor, Attached};
+pub use attaching::{AttachStep, Attaching};
 pub use clients::Clients;
 pub use key_orders::KeyOrder;
 pub use open::{AttachmentInfo, Description, OpenError, OpenErrorKind, is_read_only};

@@ -30,7 +30,7 @@ pub enum Step {
     LookUp(v1::VolumeRef),
     /// Send this to the managers, and continue with [`Event::Announced`] after at most [`ANNOUNCE_MAX`].
     Announce(v1::AnnounceLoginRequest),
-    /// Send [`Control::attach_request`], and continue with [`Event::Attached`].
+    /// Run an [`Attaching`](crate::control::Attaching), and continue with [`Event::Attached`].
     Attach(AttachFor),
     /// Try briefly to connect to another gateway's portal, and continue with [`Event::Probed`].
     Probe(SocketAddr),

@@ -1,0 +1,238 @@
+//! Decides which clients may use what they have opened, and which must be disconnected (rules U1 to U6). It has no
+//! sockets: it closes a [`Connection`] to requests, and returns it to the shell, which may take its time to end it.
+
+#[cfg(test)]
+mod tests;
+
+use crate::control::Description;
+use crate::core::{ClientOperation, Core, SnapshotRef, Ticket};
+use quoin_nbd::{ConnectionName, ExportInfo, Negotiated};
+use quoin_types::collections::HashMap;
+use quoin_types::{Moment, VolumeId, mark};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+
+/// The number of a connection within its shard.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct ClientId(u64);
+
+/// The peer of an NBD client that has not reached its shard yet. Drop it when it has, or has left.
+pub type Arriving = Arc<str>;
+
+/// What a client has open.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Opened {
+    /// A volume.
+    Volume(VolumeId),
+    /// A snapshot.
+    Snapshot(SnapshotRef),
+}
+
+/// What a handshake has shown about a client. An iSCSI session has the default, because its target reports and
+/// replaces it.
+#[derive(Default, Debug)]
+pub struct Terms {
+    nbd_peer: Option<String>,
+    identity: Option<Identity>,
+    /// Whether it keeps data from one connection to the next, and looks at the attachment to tell if it may.
+    keeps_data: bool,
+}
+
+#[derive(Debug)]
+struct Identity {
+    name: ConnectionName,
+    export: String,
+    /// Every user of a machine can learn its name, and one who may only read must not be able to disconnect a writer.
+    read_only: bool,
+}
+
+impl Terms {
+    /// Those of an NBD client, which is reported as `peer`.
+    pub fn nbd(peer: &str, export: &ExportInfo, negotiated: &Negotiated) -> Self {
+        let identity = |name| Identity { name, export: export.name.clone(), read_only: export.read_only };
+        Self {
+            nbd_peer: Some(peer.to_owned()),
+            identity: negotiated.connection.map(identity),
+            keeps_data: negotiated.knows_attachment,
+        }
+    }
+
+    /// U6: whether the volume has changed since it was described, in a way that would have disconnected this client.
+    pub fn is_outdated(&self, told: &Description, current: Option<Description>) -> bool {
+        let Some(current) = current else { return true };
+        let missed_loss = self.continues(told) && told.attachment != current.attachment;
+        let missed_fence = told.attachment.epoch != current.attachment.epoch;
+        let missed_growth = self.identity.is_some() && told.size_bytes != current.size_bytes;
+        missed_loss || missed_fence || missed_growth
+    }
+
+    fn continues(&self, told: &Description) -> bool {
+        self.keeps_data && told.attachment.continues()
+    }
+
+    fn replaces(&self, former: &Self) -> bool {
+        let (Some(new), Some(old)) = (&self.identity, &former.identity) else { return false };
+        new.name.client == old.name.client
+            && new.export == old.export
+            && new.read_only == old.read_only
+            && (new.name.process != old.name.process || new.name.number == old.name.number)
+    }
+}
+
+/// A client's way to the core. Add it to [`Connections`] before the core's next event.
+#[derive(Debug)]
+pub struct Connection {
+    opened: Opened,
+    terms: Terms,
+    /// Whether the client was told that the attachment continues an earlier one, and may rely on that.
+    continues: bool,
+    /// In a cell, so that a request need not look its connection up.
+    is_open: Cell<bool>,
+}
+
+impl Connection {
+    /// Opens a volume, unless what the client was told [is outdated](Terms::is_outdated).
+    pub fn to_volume(told: &Description, current: Option<Description>, terms: Terms) -> Option<Self> {
+        if terms.is_outdated(told, current) {
+            mark!("connections.outdated");
+            return None;
+        }
+        let continues = terms.continues(told);
+        Some(Self { opened: Opened::Volume(told.id), terms, continues, is_open: Cell::new(true) })
+    }
+
+    /// For a snapshot that is open in the core.
+    pub fn to_snapshot(of: SnapshotRef, terms: Terms) -> Self {
+        Self { opened: Opened::Snapshot(of), terms, continues: false, is_open: Cell::new(true) }
+    }
+
+    /// What it has open.
+    #[inline]
+    pub fn opened(&self) -> Opened {
+        self.opened
+    }
+
+    /// U2: whether its requests may still begin.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.is_open.get()
+    }
+
+    /// Passes a request to the core. `false`: it gets no answer, and the client must be disconnected.
+    #[inline]
+    pub fn submit(&self, core: &mut Core, ticket: Ticket, operation: ClientOperation, now: Moment) -> bool {
+        if !self.is_open() {
+            mark!("connections.late_request");
+            return false;
+        }
+        match self.opened {
+            Opened::Volume(id) => core.submit(id, ticket, operation, now),
+            Opened::Snapshot(of) => core.submit_to_snapshot(of, ticket, operation, now),
+        }
+    }
+
+    fn uses(&self, volume: VolumeId) -> bool {
+        self.opened == Opened::Volume(volume)
+    }
+}
+
+/// A [`Connection`] together with what the shell needs to reach its client.
+pub trait HasConnection {
+    /// That connection.
+    fn connection(&self) -> &Connection;
+}
+
+/// The connections of one shard. Pass on the core's outputs in their order, and disconnect the links that are returned.
+pub struct Connections<L> {
+    links: HashMap<ClientId, Rc<L>>,
+    arriving: Vec<(VolumeId, Weak<str>)>,
+    last: u64,
+}
+
+impl<L> Default for Connections<L> {
+    fn default() -> Self {
+        Self { links: HashMap::default(), arriving: Vec::new(), last: 0 }
+    }
+}
+
+impl<L: HasConnection> Connections<L> {
+    /// U1: adds a connection, and closes those that it replaces.
+    #[must_use]
+    pub fn add(&mut self, link: Rc<L>) -> (ClientId, Vec<Rc<L>>) {
+        let replaced = self.close(|former| link.connection().terms.replaces(&former.terms));
+        self.last += 1;
+        self.links.insert(ClientId(self.last), link);
+        (ClientId(self.last), replaced)
+    }
+
+    /// A client has gone.
+    pub fn remove(&mut self, id: ClientId) {
+        self.links.remove(&id);
+    }
+
+    /// Forgets all clients. Their requests stay unanswered.
+    pub fn clear(&mut self) {
+        self.links.clear();
+    }
+
+    /// A client's link, if it may still be answered.
+    pub fn get(&self, id: &ClientId) -> Option<&Rc<L>> {
+        self.links.get(id)
+    }
+
+    /// All such links.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &Rc<L>> {
+        self.links.values()
+    }
+
+    /// A5: counts the client that a volume is attached for, while it is on its way.
+    pub(crate) fn expect(&mut self, volume: VolumeId, client: Weak<str>) {
+        self.arriving.retain(|(_, other)| other.strong_count() > 0);
+        self.arriving.push((volume, client));
+    }
+
+    /// The peer of each NBD connection, for the volumes that have any.
+    pub fn nbd_peers(&self) -> HashMap<VolumeId, Vec<String>> {
+        let mut peers = HashMap::<_, Vec<_>>::default();
+        for one in self.all().map(|link| link.connection()) {
+            if let (Opened::Volume(volume), Some(peer)) = (one.opened, &one.terms.nbd_peer) {
+                peers.entry(volume).or_default().push(peer.clone());
+            }
+        }
+        for (volume, peer) in &self.arriving {
+            if let Some(peer) = peer.upgrade() {
+                peers.entry(*volume).or_default().push(peer.to_string());
+            }
+        }
+        peers
+    }
+
+    /// U3: writes that an earlier attachment had accepted may be lost.
+    #[must_use]
+    pub fn on_lossy(&mut self, volume: VolumeId) -> Vec<Rc<L>> {
+        let relies = |one: &Connection| one.uses(volume) && one.continues;
+        let closed = self.close(relies);
+        // Even the answers to requests that have begun could show the loss.
+        self.links.retain(|_, link| !relies(link.connection()));
+        closed
+    }
+
+    /// U4: a volume's attachment has ended.
+    #[must_use]
+    pub fn on_fenced(&mut self, volume: VolumeId) -> Vec<Rc<L>> {
+        self.close(|one| one.uses(volume))
+    }
+
+    /// U5: a volume has grown.
+    #[must_use]
+    pub fn on_resized(&mut self, volume: VolumeId) -> Vec<Rc<L>> {
+        self.close(|one| one.uses(volume) && one.terms.identity.is_some())
+    }
+
+    fn close(&self, is_meant: impl Fn(&Connection) -> bool) -> Vec<Rc<L>> {
+        let meant: Vec<_> = self.all().filter(|link| is_meant(link.connection())).cloned().collect();
+        meant.iter().for_each(|link| link.connection().is_open.set(false));
+        meant
+    }
+}
