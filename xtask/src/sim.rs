@@ -19,6 +19,7 @@ const SEEDS: &[(&str, &str)] = &[
     ("wipes", "25"),
     ("replacements", "25"),
     ("iscsi", "25"),
+    ("reconnects", "25"),
     ("repairs", "25"),
     ("shrink", "25"),
     ("snapshots", "25"),

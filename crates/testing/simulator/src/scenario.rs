@@ -352,6 +352,20 @@ const FAMILIES: &[(&str, &[Kind])] = &[
             Kind::PowerNode,
         ],
     ),
+    (
+        RECONNECTS,
+        &[
+            Kind::PowerEverything,
+            Kind::Resize,
+            Kind::Limit,
+            Kind::TakeOver,
+            Kind::AttachRace,
+            Kind::KillGateway,
+            Kind::PauseGateway,
+            Kind::PauseNode,
+            Kind::BreakConnections,
+        ],
+    ),
     ("trouble", &[Kind::TroubleOne]),
     (
         "stewards",
@@ -456,6 +470,8 @@ const REPAIRS: &str = "repairs";
 const DEFECTS: &str = "defects";
 /// The scenario in which copies take longer to fill than an attachment lasts.
 const REATTACHMENTS: &str = "reattachments";
+/// The scenario whose clients replace their connections (`world/client/device.rs`).
+const RECONNECTS: &str = "reconnects";
 /// The scenario without a spare node, in which lost disks are refilled in place.
 const REFILLS: &str = "refills";
 /// The scenario whose disks are all slower than its clients.
@@ -669,6 +685,11 @@ impl Scenario {
     /// Whether copies take longer to fill than an attachment lasts.
     pub(crate) fn has_short_attachments(&self) -> bool {
         self.base() == REATTACHMENTS
+    }
+
+    /// Whether clients name their connections, and leave them with requests under way.
+    pub(crate) fn has_reconnects(&self) -> bool {
+        self.base() == RECONNECTS
     }
 
     /// Whether lost disks are refilled in place.

@@ -163,6 +163,8 @@ pub(crate) struct Setup {
     pub(crate) uncached_permille: u64,
     /// Whether clients speak iSCSI.
     pub(crate) iscsi: bool,
+    /// Whether clients name their connections, and leave them with requests under way.
+    pub(crate) has_reconnects: bool,
     pub(crate) depth: usize,
     pub(crate) hot_blocks: u64,
     /// The average time between a client's requests.
@@ -250,6 +252,7 @@ impl Setup {
             fault_time: random.pick(&[10, 60, 300]) * MILLISECOND,
             faults: scenario.draw_faults(random),
             iscsi: scenario.has_iscsi(),
+            has_reconnects: scenario.has_reconnects(),
             fills: false,
             trims: scenario.trims(),
             guarded: scenario.guards(),

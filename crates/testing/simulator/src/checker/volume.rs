@@ -4,6 +4,7 @@ use super::abandoned_writes_stay_behind::AbandonedWrites;
 use super::fenced_is_shut_out::Fences;
 use super::flushed_is_durable::Unflushed;
 use super::registrations_persist::Registrations;
+use super::replaced_writes_undo_nothing::ReplacedWrites;
 use super::replicas_converge::Shown;
 use super::single_writer::Writers;
 use super::snapshot_is_a_cut::{Windows, Writes};
@@ -23,6 +24,7 @@ pub(crate) struct VolumeObserver {
     pub(crate) history: History,
     pub(crate) fences: Fences,
     pub(crate) abandoned: AbandonedWrites,
+    pub(crate) replaced: ReplacedWrites,
     pub(crate) swaps: Vec<Swap>,
     pub(crate) registrations: Registrations,
     pub(crate) readings: Readings,
@@ -54,7 +56,7 @@ impl VolumeObserver {
     /// Checks the complete history, and the snapshots against it. Clients must have seen what a single disk would show
     /// them, across takeovers and losses of power.
     pub(super) fn check(&mut self, snapshots: &Shown) -> Result<(), String> {
-        self.check_initiators()?;
+        self.check_sessions()?;
         if !snapshots.is_empty() {
             let writes = Writes::of(&self.history);
             snapshots.iter().try_for_each(|(id, values)| writes.check(*id, values, &self.windows))?;
@@ -64,7 +66,7 @@ impl VolumeObserver {
 
     /// The same in a run with clones and rollbacks.
     pub(super) fn check_eras(&mut self, id: VolumeId, contents: &Contents) -> Result<(), String> {
-        self.check_initiators()?;
+        self.check_sessions()?;
         let mut snapshots = contents.shown_by(id)?;
         self.readings.check(&mut snapshots)?;
         let mut finals = self.finals.iter().filter(|id| snapshots.contains_key(id));
@@ -72,7 +74,8 @@ impl VolumeObserver {
         self.eras.check(&self.history, (&snapshots, &self.windows), contents)
     }
 
-    fn check_initiators(&mut self) -> Result<(), String> {
+    fn check_sessions(&mut self) -> Result<(), String> {
+        self.replaced.check(&self.history)?;
         self.abandoned.add_to(&mut self.history);
         swaps_are_atomic::check(&self.swaps, &self.history)?;
         self.registrations.check()

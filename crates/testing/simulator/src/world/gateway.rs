@@ -1,6 +1,7 @@
 //! A gateway's process. It stands in for the gateway's shell, with virtual time instead of sockets and timers. All
 //! decisions are made by `quoin_gateway`.
 
+mod attach;
 mod heartbeats;
 mod keys;
 mod links;
@@ -20,13 +21,13 @@ use super::network::{CALLED, CALLER, ConnId};
 use super::{Event, Machine, Process, World};
 use crate::clock::Clock;
 use crate::queue::{MILLISECOND, Nanos};
+use attach::AttachLock;
 use bytes::{Bytes, BytesMut};
 use keys::KeyWork;
 use links::NodeLinks;
 use login::PendingLogin;
 use nbd::{NbdRequest, NbdSession};
-use quoin_cipher::Cipher;
-use quoin_gateway::control::{AttachFor, Profile};
+use quoin_gateway::control::Profile;
 use quoin_gateway::core::{Budget, Output, Ticket};
 use quoin_gateway::iscsi::Probe;
 use quoin_gateway::shards::{Router, Shard};
@@ -36,7 +37,7 @@ use quoin_types::{Epoch, GatewayId, Generation, InstanceId, Moment, NodeId, Volu
 use quoin_wire::Message;
 use shards::RunningShard;
 use snapshots::SnapshotClient;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use target::Served;
 
 /// How soon a process that ended is started again.
@@ -53,6 +54,10 @@ pub(crate) enum Due {
     ConnectTimeout(ConnId),
     /// The gateway ends this session with a storage node.
     Disconnect(ConnId),
+    /// An NBD client's handshake continues.
+    Handshake(ConnId),
+    /// The socket of an NBD client is closed.
+    HangUp(ConnId),
     /// A login's current step ends.
     LoginStep(ConnId, u64),
     LoginTimeout(ConnId),
@@ -78,14 +83,6 @@ pub(crate) struct Export {
 /// The generations that a gateway has used for a volume, one for each segment, with the time until which it used them.
 type UsedGenerations = Vec<(Nanos, Vec<Generation>)>;
 
-/// A client that waits for its volume, with the keys that have been unwrapped for that.
-#[derive(Clone)]
-struct Attaching {
-    conn: ConnId,
-    client: AttachFor,
-    ciphers: Vec<Cipher>,
-}
-
 /// State that is lost when the process ends.
 pub(crate) struct Running {
     shards: Vec<RunningShard>,
@@ -95,9 +92,7 @@ pub(crate) struct Running {
     epochs: BTreeMap<(VolumeId, Epoch), Shard>,
     leaseholders: BTreeMap<VolumeId, Shard>,
     links: NodeLinks,
-    /// The clients that wait for their turn to attach a volume, and the one whose request is in flight.
-    attach_queue: VecDeque<Attaching>,
-    attaching: Option<Attaching>,
+    attach_lock: AttachLock,
     key_work: BTreeMap<u64, KeyWork>,
     nbd_sessions: BTreeMap<ConnId, NbdSession>,
     nbd_requests: HashMap<Ticket, NbdRequest>,
@@ -224,8 +219,7 @@ impl World {
             epochs: BTreeMap::new(),
             leaseholders: BTreeMap::new(),
             links: NodeLinks::default(),
-            attach_queue: VecDeque::new(),
-            attaching: None,
+            attach_lock: AttachLock::default(),
             key_work: BTreeMap::new(),
             nbd_sessions: BTreeMap::new(),
             nbd_requests: HashMap::default(),
@@ -340,6 +334,8 @@ impl World {
             Due::Connect(shard, node) => self.connect_to_node(index, shard, node),
             Due::ConnectTimeout(conn) if running.links.is_up(conn) => {}
             Due::ConnectTimeout(conn) | Due::Disconnect(conn) => self.disconnect_node(index, conn),
+            Due::Handshake(conn) => self.handshake(index, conn),
+            Due::HangUp(conn) => self.hang_up(index, conn),
             Due::LoginStep(conn, timer) => self.on_login_timer(index, conn, timer),
             Due::LoginTimeout(conn) => self.on_login_timeout(index, conn),
             Due::Deadline(volume) => self.target_event(index, volume, |served, now| served.target.tick(now)),
@@ -383,18 +379,21 @@ impl World {
                 Output::Abandon(node) => self.abandon_node(index, shard, node),
                 Output::Disconnect(node, _) => self.disconnect_node_later(index, shard, node),
                 Output::Fenced(volume) => self.lose_volume(index, volume),
-                // These clients do not ask which attachment they use, and cache nothing.
-                Output::Lossy(_) => {}
+                Output::Lossy(volume) => {
+                    let closed = running.shards[shard.0].connections.on_lossy(volume);
+                    self.hang_up_later(index, &closed);
+                }
                 Output::Locate(of) => self.locate(index, of),
                 Output::Unwrap(volume, keys) => self.fetch_keys(index, KeyWork::Steward(shard, volume, keys)),
                 Output::Freezer(..) => unreachable!("no client offers to freeze"),
-                // NBD has no message for a new size.
                 Output::Resized(volume, size_bytes) => {
                     running
                         .targets
                         .get_mut(&volume)
                         .into_iter()
                         .for_each(|one| one.target.resize(size_bytes));
+                    let closed = running.shards[shard.0].connections.on_resized(volume);
+                    self.hang_up_later(index, &closed);
                 }
             }
         }
@@ -411,9 +410,10 @@ impl World {
         let Some(running) = self.running_gateway(index) else { return };
         running.home_mut(volume).control.forget(volume);
         let initiators = running.targets.remove(&volume).into_iter().flat_map(Served::conns);
-        for conn in running.nbd_conns(volume).chain(initiators).collect::<Vec<_>>() {
-            self.end_nbd_session(index, conn);
-            self.close(conn, CALLED);
+        let closed = running.home_mut(volume).connections.on_fenced(volume);
+        let nbd: BTreeSet<_> = closed.iter().map(|link| link.conn).collect();
+        for conn in nbd.into_iter().chain(initiators) {
+            self.hang_up(index, conn);
         }
     }
 

@@ -1,7 +1,9 @@
-//! The client's side of one NBD connection, written from proto.md alone: it shares no code with the server under test.
+//! The client's side of one NBD connection, written from proto.md and docs/reference/nbd.md alone: it shares no code
+//! with the server under test.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054;
 const OPTION_REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
@@ -10,6 +12,8 @@ const SIMPLE_MAGIC: u32 = 0x6744_6698;
 const STRUCTURED_MAGIC: u32 = 0x668e_33ef;
 const OPTION_GO: u32 = 7;
 const OPTION_STRUCTURED: u32 = 8;
+const OPTION_NAME: u32 = 0x5155_0001;
+const INFO_ATTACHMENT: u16 = 0x5155;
 
 /// A command, with its number in the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,6 +59,8 @@ pub(super) struct NbdClient {
     wants_structured: bool,
     structured: bool,
     size_bytes: u64,
+    /// The epochs from `unbroken_since` to the present one, if the server has named them.
+    pub(super) unbroken: Option<RangeInclusive<u64>>,
     /// The reads in flight.
     reads: BTreeMap<u64, Read>,
 }
@@ -67,6 +73,7 @@ impl NbdClient {
             wants_structured,
             structured: false,
             size_bytes: 0,
+            unbroken: None,
             reads: BTreeMap::new(),
         }
     }
@@ -75,8 +82,9 @@ impl NbdClient {
         self.phase == Phase::Transmission
     }
 
-    /// The client's flags and options, which it sends without waiting for the server.
-    pub(super) fn hello(&self, export: &str) -> Bytes {
+    /// The client's flags and options, which it sends without waiting for the server. If the connection has a name, the
+    /// client also asks for the attachment.
+    pub(super) fn hello(&self, export: &str, name: Option<&[u8]>) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u32(3);
         if self.wants_structured {
@@ -85,7 +93,11 @@ impl NbdClient {
         let mut go = BytesMut::new();
         go.put_u32(export.len() as u32);
         go.put_slice(export.as_bytes());
-        go.put_u16(0);
+        go.put_u16(u16::from(name.is_some()));
+        if let Some(name) = name {
+            option(OPTION_NAME, name, &mut out);
+            go.put_u16(INFO_ATTACHMENT);
+        }
         option(OPTION_GO, &go, &mut out);
         out.freeze()
     }
@@ -155,6 +167,9 @@ impl NbdClient {
             (OPTION_STRUCTURED, 1) => self.structured = true,
             (OPTION_GO, 3) if payload.len() == 12 && payload[..2] == [0, 0] => {
                 self.size_bytes = (&payload[2..10]).get_u64();
+            }
+            (OPTION_GO, 3) if payload.len() == 42 && payload[..2] == INFO_ATTACHMENT.to_be_bytes() => {
+                self.unbroken = Some((&payload[34..]).get_u64()..=(&payload[26..]).get_u64());
             }
             (OPTION_GO, 1) => {
                 self.phase = Phase::Transmission;

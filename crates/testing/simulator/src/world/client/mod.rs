@@ -1,6 +1,7 @@
 //! Clients. Each uses one volume through one connection to a gateway, has a few open requests, and records what it sees
 //! in the volume's history. `requests.rs` chooses the requests.
 
+mod device;
 mod habits;
 mod initiator;
 mod relay;
@@ -18,6 +19,7 @@ use crate::faults::Kind;
 use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::VolumeSetup;
 use bytes::Bytes;
+use device::Device;
 use initiator::{Initiator, LOCK};
 use quoin_history::{Operation, What};
 use quoin_types::random::Random;
@@ -115,6 +117,7 @@ pub(crate) struct Client {
     conn: Option<ConnId>,
     gateway: usize,
     protocol: Protocol,
+    device: Option<Device>,
     epoch: u64,
     size_bytes: u64,
     pending: BTreeMap<u64, Pending>,
@@ -137,6 +140,7 @@ impl Client {
             conn: None,
             gateway: 0,
             protocol,
+            device: None,
             epoch: 0,
             size_bytes: 0,
             pending: BTreeMap::new(),
@@ -178,7 +182,8 @@ impl World {
             } else {
                 Protocol::Nbd(NbdClient::new(false))
             };
-            self.clients.push(Client { habit: setup.habit, ..Client::new(volume, target, protocol) });
+            let device = self.setup.has_reconnects.then(Device::default);
+            self.clients.push(Client { habit: setup.habit, device, ..Client::new(volume, target, protocol) });
             self.arm_client(index, 0);
         }
         indices
@@ -220,6 +225,9 @@ impl World {
                 let gap = self.follow_habit(index, habit);
                 let wait = self.workload.random.wait(gap);
                 return self.arm_client(index, wait);
+            }
+            if self.device_act(index, conn) {
+                return;
             }
             self.initiator_act(index, conn);
             self.continue_relay();
@@ -275,7 +283,8 @@ impl World {
         let hello = match &mut client.protocol {
             Protocol::Nbd(nbd) => {
                 *nbd = NbdClient::new(self.workload.random.permille(500));
-                nbd.hello(&name)
+                let own = client.device.as_mut().map(|one| one.next_name(index, &mut self.workload.random));
+                nbd.hello(&name, own.as_deref())
             }
             Protocol::Iscsi(initiator) => initiator.log_in(&name, &mut self.workload.random),
         };
@@ -291,7 +300,10 @@ impl World {
         }
         client.conn = None;
         let pending = std::mem::take(&mut client.pending);
-        pending.values().for_each(|pending| self.abandon(index, pending));
+        for pending in pending.values() {
+            self.device_leaves(index, pending);
+            self.abandon(index, pending);
+        }
         self.initiator_conn_ended(index);
         let wait = self.workload.random.between(5, 60) * MILLISECOND;
         self.arm_client(index, wait);
@@ -316,6 +328,7 @@ impl World {
                 let client = &mut self.clients[index];
                 let export = self.gateways[client.gateway].export(client.volume);
                 (client.epoch, client.size_bytes) = (export.map_or(0, |export| export.epoch.0), size_bytes);
+                self.device_opens(index);
                 self.arm_client(index, 0);
             }
             ServerEvent::Refused => {
@@ -408,6 +421,7 @@ impl World {
         if pending.command != Command::Read {
             let ack = self.acknowledgement(index, pending);
             self.observer.answers(&ack, pending.command == Command::Flush, ran);
+            self.check_device(index);
         }
     }
 

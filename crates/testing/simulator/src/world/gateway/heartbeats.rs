@@ -15,10 +15,10 @@ type Check<T> = fn(&mut Control, &Core, &[VolumeReport], &dyn Fn(VolumeId) -> Cl
 
 impl Running {
     fn look<T>(&mut self, shard: Shard, check: Check<T>, now: Moment) -> T {
-        let Running { shards, nbd_sessions, targets, .. } = self;
-        let clients = |volume| {
-            let nbd =
-                nbd_sessions.values().filter(|session| session.volume() == Some(volume)).map(|_| "client");
+        let Running { shards, targets, .. } = self;
+        let peers = shards[shard.0].connections.nbd_peers();
+        let clients = |volume: VolumeId| {
+            let nbd = peers.get(&volume).into_iter().flatten().map(String::as_str);
             Clients::new(nbd, targets.get(&volume).map(|served| &served.target), now)
         };
         let RunningShard { core, control, .. } = &mut shards[shard.0];

@@ -1,6 +1,7 @@
 //! A gateway fetches keys. That takes a while, and sometimes fails until the faults end.
 
-use super::{Attaching, Due};
+use super::Due;
+use super::attach::Waiter;
 use crate::queue::{MILLISECOND, Nanos};
 use crate::world::World;
 use crate::world::keys::{unwrap_key, wrapping_key};
@@ -16,7 +17,7 @@ const FAILURES_PERMILLE: u64 = 150;
 
 /// What keys are fetched for.
 pub(super) enum KeyWork {
-    Client(Attaching, Vec<WrappedKey>),
+    Client(Waiter, Vec<WrappedKey>),
     Steward(Shard, VolumeId, Vec<WrappedKey>),
     Order(KeyOrder),
 }
@@ -40,13 +41,14 @@ impl World {
         };
         let has_failed = !self.healed && self.fault_random.permille(FAILURES_PERMILLE);
         match work {
-            KeyWork::Client(attaching, _) if has_failed => {
+            KeyWork::Client(waiter, _) if has_failed => {
                 mark!("encryption.client_lacks_key");
                 let error = OpenError::new(OpenErrorKind::Denied, "no key");
-                self.continue_after_attach(index, attaching.conn, Err(error));
+                self.continue_after_attach(index, waiter.conn, Err(error));
             }
-            KeyWork::Client(attaching, keys) => {
-                self.queue_attach(index, Attaching { ciphers: ciphers(&keys), ..attaching });
+            KeyWork::Client(mut waiter, keys) => {
+                let step = waiter.attaching.on_keys(ciphers(&keys));
+                self.take_attach_step(index, waiter, step);
             }
             KeyWork::Steward(shard, volume, keys) => {
                 mark!("encryption.steward_needs_keys");

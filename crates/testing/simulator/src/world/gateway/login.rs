@@ -105,7 +105,8 @@ impl World {
         let has_hung_up = !self.network.is_open(conn, CALLER);
         let step = self.gateway_event(index, |running, now| {
             volume.into_iter().for_each(|volume| running.create_target(volume));
-            let has_nbd_clients = volume.is_some_and(|volume| running.nbd_conns(volume).next().is_some());
+            let has_nbd_clients = volume
+                .is_some_and(|volume| running.home(volume).connections.nbd_peers().contains_key(&volume));
             let Running { shards, targets, logins, .. } = running;
             let RunningShard { core, control, .. } = &mut shards[shard.0];
             let target = volume.and_then(|volume| targets.get_mut(&volume)).map(|served| &mut served.target);
@@ -128,7 +129,7 @@ impl World {
                 self.call_manager(Process::Gateway(index), Request::AnnounceLogin(request));
                 self.end_step_after(index, conn, ANNOUNCE_MAX, Event::Announced { refused: false });
             }
-            Step::Attach(client) => self.attach_for(index, conn, client),
+            Step::Attach(client) => self.attach_for(index, conn, client, None),
             Step::Probe(address) => {
                 // The port of a process that has ended refuses connections.
                 let mut gateways = self.gateways.iter().enumerate();

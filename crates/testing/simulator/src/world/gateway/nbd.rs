@@ -1,16 +1,27 @@
 //! A gateway's NBD sessions.
 
-use super::Running;
+use super::{Due, Running};
+use crate::checker::clients_are_not_misled;
+use crate::queue::{MILLISECOND, Nanos};
 use crate::world::World;
 use crate::world::network::{CALLED, ConnId};
 use bytes::BytesMut;
-use quoin_gateway::control::{AttachFor, AttachmentInfo, OpenError};
+use quoin_gateway::connections::{Arriving, ClientId, Connection, HasConnection, Terms};
+use quoin_gateway::control::{AttachFor, Description, OpenError};
 use quoin_gateway::core::{Reply, Ticket};
 use quoin_gateway::nbd::{self, ReplyTo};
-use quoin_nbd::{ExportError, Handshake, Limits, Received, ReplyEncoder, Step, Transmission};
+use quoin_nbd::{
+    ExportError, ExportInfo, Handshake, Limits, Negotiated, Received, ReplyEncoder, Step, Transmission,
+};
 use quoin_replication::writer::Failure;
 use quoin_types::VolumeId;
 use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// The name under which all clients are reported.
+const PEER: &str = "client";
+/// How long a session's task may be late.
+const DELAY_MAX: Nanos = 200 * MILLISECOND;
 
 /// A client's session.
 pub(super) struct NbdSession {
@@ -18,34 +29,39 @@ pub(super) struct NbdSession {
     handshake: Handshake,
     /// The export whose volume is being attached.
     opening: Option<String>,
-    /// The attachment that the client was told about.
-    described: Option<AttachmentInfo>,
-    /// Its volume, once the session has reached the shard.
-    chosen: Option<VolumeId>,
-    transmission: Option<Transmission>,
+    /// What the client was told.
+    described: Option<Description>,
+    pub(super) arriving: Option<Arriving>,
+    /// Once the session has reached its shard.
+    serving: Option<Serving>,
 }
 
-impl NbdSession {
-    /// The volume that it uses.
-    pub(super) fn volume(&self) -> Option<VolumeId> {
-        self.chosen
+struct Serving {
+    id: ClientId,
+    link: Rc<NbdLink>,
+    is_named: bool,
+    transmission: Transmission,
+}
+
+/// How a shard reaches a client.
+pub(super) struct NbdLink {
+    pub(super) conn: ConnId,
+    connection: Connection,
+}
+
+impl HasConnection for NbdLink {
+    fn connection(&self) -> &Connection {
+        &self.connection
     }
 }
 
 /// Where the answer to a request goes.
 pub(super) struct NbdRequest {
     conn: ConnId,
+    client: ClientId,
     volume: VolumeId,
     encoder: ReplyEncoder,
     reply_to: ReplyTo,
-}
-
-impl Running {
-    /// The NBD connections that use a volume.
-    pub(super) fn nbd_conns(&self, volume: VolumeId) -> impl Iterator<Item = ConnId> {
-        let sessions = self.nbd_sessions.iter();
-        sessions.filter(move |(_, session)| session.chosen == Some(volume)).map(|(conn, _)| *conn)
-    }
 }
 
 impl World {
@@ -54,24 +70,25 @@ impl World {
     }
 
     pub(super) fn take_from_nbd_client(&mut self, index: usize, conn: ConnId, bytes: &[u8]) {
+        let counts_early = self.setup.has_reconnects;
         let Some(running) = self.running_gateway(index) else { return };
         let session = running.nbd_sessions.entry(conn).or_insert_with(|| NbdSession {
             input: BytesMut::new(),
             handshake: Handshake::new(Limits::default()),
             opening: None,
             described: None,
-            chosen: None,
-            transmission: None,
+            arriving: counts_early.then(|| Arriving::from(PEER)),
+            serving: None,
         });
         session.input.extend_from_slice(bytes);
-        if session.transmission.is_some() {
+        if session.serving.is_some() {
             self.take_requests(index, conn);
         } else if session.opening.is_none() && session.described.is_none() {
             self.handshake(index, conn);
         }
     }
 
-    fn handshake(&mut self, index: usize, conn: ConnId) {
+    pub(super) fn handshake(&mut self, index: usize, conn: ConnId) {
         while let Some(session) = self.nbd_session(index, conn) {
             match session.handshake.advance(&mut session.input) {
                 Ok(Step::NeedMore { .. }) => return,
@@ -82,16 +99,13 @@ impl World {
                 Ok(Step::OpenExport { name, .. }) => {
                     let client = AttachFor::Export(nbd::exported_volume(&name).0.to_owned());
                     session.opening = Some(name);
-                    return self.attach_for(index, conn, client);
+                    let arriving = session.arriving.clone();
+                    return self.attach_for(index, conn, client, arriving.as_ref());
                 }
                 Ok(Step::Transmission { export, negotiated }) => {
-                    let transmission = Transmission::new(&export, negotiated, Limits::default());
-                    return self.begin_transmission(index, conn, transmission);
+                    return self.begin_transmission(index, conn, &export, negotiated);
                 }
-                Ok(Step::Close(_)) | Err(_) => {
-                    self.end_nbd_session(index, conn);
-                    self.close(conn, CALLED);
-                }
+                Ok(Step::Close(_)) | Err(_) => self.hang_up(index, conn),
             }
         }
     }
@@ -106,54 +120,83 @@ impl World {
             let Some(Running { shards, nbd_sessions, .. }) = world.running_gateway(index) else { return };
             let (Some(session), shard) = (nbd_sessions.get_mut(&conn), &shards[shard.0]) else { return };
             let opened = attached.and_then(|()| shard.control.open(&shard.core, &volume));
-            (session.opening, session.described) =
-                (None, opened.as_ref().ok().map(|volume| volume.attachment));
+            session.opening = None;
+            session.described = opened.as_ref().ok().copied();
             let export = opened
                 .map(|one| nbd::export_info(&name, one.size_bytes, one.read_only, Some(one.attachment)));
             session.handshake.answer_open(export.map_err(|error| ExportError::from(&error)));
-            world.handshake(index, conn);
+            if session.described.is_some() && world.setup.has_reconnects && world.fault_random.one_in(4) {
+                // The volume may change while its description is on the way (rule U6).
+                world.delay_session(index, Due::Handshake(conn));
+            } else {
+                world.handshake(index, conn);
+            }
         });
     }
 
-    /// Hands a session over to its volume's shard, which takes it if the attachment is still the same.
-    fn begin_transmission(&mut self, index: usize, conn: ConnId, transmission: Transmission) {
+    /// Hands a session over to its volume's shard.
+    fn begin_transmission(
+        &mut self,
+        index: usize,
+        conn: ConnId,
+        export: &ExportInfo,
+        negotiated: Negotiated,
+    ) {
         let Some(Running { router, nbd_sessions, .. }) = self.running_gateway(index) else { return };
-        let Some(described) = nbd_sessions.get(&conn).and_then(|session| session.described) else { return };
-        let (volume, shard) = (described.volume, router.home(described.volume));
+        let Some(told) = nbd_sessions.get(&conn).and_then(|session| session.described) else { return };
+        let shard = router.home(told.id);
+        let terms = Terms::nbd(PEER, export, &negotiated);
+        let is_named = negotiated.connection.is_some();
+        let transmission = Transmission::new(export, negotiated, Limits::default());
         self.tell_shard(index, shard, move |world| {
             let Some(Running { shards, nbd_sessions, .. }) = world.running_gateway(index) else { return };
-            let (Some(session), shard) = (nbd_sessions.get_mut(&conn), &shards[shard.0]) else { return };
-            if shard.control.describe(&shard.core, volume).is_some_and(|now| now.attachment == described) {
-                (session.chosen, session.transmission) = (Some(volume), Some(transmission));
-                world.take_requests(index, conn);
-            } else {
-                world.end_nbd_session(index, conn);
-                world.close(conn, CALLED);
-            }
+            let Some(session) = nbd_sessions.get_mut(&conn) else { return };
+            let shard = &mut shards[shard.0];
+            let current = shard.control.describe(&shard.core, told.id);
+            let Some(connection) = Connection::to_volume(&told, current, terms) else {
+                return world.hang_up(index, conn);
+            };
+            let link = Rc::new(NbdLink { conn, connection });
+            let (id, replaced) = shard.connections.add(link.clone());
+            session.serving = Some(Serving { id, link, is_named, transmission });
+            session.arriving = None;
+            world.hang_up_later(index, &replaced);
+            world.take_requests(index, conn);
         });
     }
 
     /// Passes all complete requests to the core, as one batch.
     fn take_requests(&mut self, index: usize, conn: ConnId) {
         let mut answered = BytesMut::new();
+        let mut checked = Ok(());
         let stays = self.gateway_event(index, |running, now| {
-            let Some(NbdSession { input, chosen: Some(volume), transmission: Some(transmission), .. }) =
+            let Some(NbdSession { input, described: Some(told), serving: Some(serving), .. }) =
                 running.nbd_sessions.get_mut(&conn)
             else {
                 return false;
             };
+            let Serving { id, link, is_named, transmission } = serving;
             loop {
                 match transmission.next_request(input) {
                     Ok(Some(Received::Request(request))) => {
                         running.last_number += 1;
                         let (ticket, (operation, reply_to)) =
                             (Ticket(running.last_number), nbd::begin(request));
-                        let request =
-                            NbdRequest { conn, volume: *volume, encoder: transmission.replies(), reply_to };
+                        let request = NbdRequest {
+                            conn,
+                            client: *id,
+                            volume: told.id,
+                            encoder: transmission.replies(),
+                            reply_to,
+                        };
                         running.nbd_requests.insert(ticket, request);
-                        let core = &mut running.shards[running.router.home(*volume).0].core;
-                        if !core.submit(*volume, ticket, operation, now) {
+                        let core = &mut running.shards[running.router.home(told.id).0].core;
+                        if !link.connection.submit(core, ticket, operation, now) {
                             return false;
+                        }
+                        if let Err(problem) = clients_are_not_misled::request_has_begun(told, *is_named, core)
+                        {
+                            checked = Err(problem);
                         }
                     }
                     Ok(Some(Received::Answered(answer))) => answered.extend_from_slice(&answer.reply),
@@ -162,10 +205,10 @@ impl World {
                 }
             }
         });
+        self.fail_if(checked);
         self.send_on(conn, CALLED, answered.freeze());
         if stays == Some(false) {
-            self.end_nbd_session(index, conn);
-            self.close(conn, CALLED);
+            self.hang_up(index, conn);
         }
     }
 
@@ -173,11 +216,16 @@ impl World {
     pub(super) fn answer_nbd(
         &mut self,
         index: usize,
-        NbdRequest { conn, volume, encoder, reply_to }: NbdRequest,
+        NbdRequest { conn, client, volume, encoder, reply_to }: NbdRequest,
         reply: Result<Reply, Failure>,
         answers: &mut BTreeMap<ConnId, BytesMut>,
     ) {
-        if let (Ok(Reply::Done), Some(running)) = (&reply, &mut self.gateways[index].running) {
+        let Some(running) = &mut self.gateways[index].running else { return };
+        if running.home(volume).connections.get(&client).is_none() {
+            quoin_types::mark!("connections.answer_withheld");
+            return;
+        }
+        if matches!(reply, Ok(Reply::Done)) {
             let generations = running.note_generations(volume, self.now).clone();
             self.check_answer(conn, reply_to.cookie.number, &generations);
         }
@@ -187,9 +235,26 @@ impl World {
     /// Forgets a session, if the connection had one. Its requests stay unanswered.
     pub(super) fn end_nbd_session(&mut self, index: usize, conn: ConnId) {
         let Some(running) = self.running_gateway(index) else { return };
-        if running.nbd_sessions.remove(&conn).is_some() {
-            running.nbd_requests.retain(|_, request| request.conn != conn);
-            self.gateway_may_have_news(index);
+        let Some(session) = running.nbd_sessions.remove(&conn) else { return };
+        if let (Some(told), Some(serving)) = (session.described, session.serving) {
+            running.home_mut(told.id).connections.remove(serving.id);
         }
+        running.nbd_requests.retain(|_, request| request.conn != conn);
+        self.gateway_may_have_news(index);
+    }
+
+    pub(super) fn hang_up(&mut self, index: usize, conn: ConnId) {
+        self.end_nbd_session(index, conn);
+        self.close(conn, CALLED);
+    }
+
+    /// In the shell, a connection's task may read more requests before it notices that it must end.
+    pub(super) fn hang_up_later(&mut self, index: usize, links: &[Rc<NbdLink>]) {
+        links.iter().for_each(|link| self.delay_session(index, Due::HangUp(link.conn)));
+    }
+
+    fn delay_session(&mut self, index: usize, due: Due) {
+        let wait = if self.healed { 0 } else { self.fault_random.below(DELAY_MAX) };
+        self.arm_gateway_at(index, self.now + wait, due);
     }
 }

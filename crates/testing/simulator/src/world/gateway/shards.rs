@@ -1,11 +1,13 @@
 //! A gateway's shards, and the messages from the first one to the others. These keep their order but take a while, and
 //! the shard goes on serving meanwhile.
 
+use super::nbd::NbdLink;
 use super::{Due, Running};
 use crate::faults::Kind;
 use crate::queue::{MICROSECOND, Nanos};
 use crate::world::World;
 use quoin_api::v1;
+use quoin_gateway::connections::Connections;
 use quoin_gateway::control::{Control, Profile};
 use quoin_gateway::core::{Budget, Core, VolumeReport};
 use quoin_gateway::shards::{REPORT_MAX, Shard};
@@ -22,6 +24,7 @@ type Message = Box<dyn FnOnce(&mut World)>;
 pub(crate) struct RunningShard {
     pub(crate) core: Core,
     pub(super) control: Control,
+    pub(super) connections: Connections<NbdLink>,
     pub(super) ticked_at: Moment,
     /// The timer of the next tick, and its time.
     pub(super) tick: Option<(u64, Moment)>,
@@ -76,6 +79,7 @@ impl World {
         RunningShard {
             core: Core::new(instance, self.setup.retained_bytes_max, self.setup.timing).with_budget(budget),
             control: Control::new(profile),
+            connections: Connections::default(),
             ticked_at: self.gateway_moment(index),
             tick: None,
             heartbeat_timer: 0,

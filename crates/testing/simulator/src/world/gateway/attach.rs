@@ -1,0 +1,157 @@
+//! Carries out the steps of [`Attaching`].
+
+use super::Running;
+use super::keys::KeyWork;
+use super::shards::RunningShard;
+use crate::world::manager::reply;
+use crate::world::network::ConnId;
+use crate::world::{Process, World};
+use quoin_api::v1;
+use quoin_cluster_manager::member::{Answer, Reply, Request};
+use quoin_gateway::connections::Arriving;
+use quoin_gateway::control::{AttachFor, AttachStep, Attaching, OpenError, OpenErrorKind};
+use quoin_gateway::iscsi::locate::Event as LoginEvent;
+use quoin_types::{Moment, VolumeId};
+use std::collections::VecDeque;
+
+/// A client that waits for its volume.
+pub(super) struct Waiter {
+    pub(super) conn: ConnId,
+    pub(super) attaching: Attaching,
+    has_lock: bool,
+}
+
+/// A process's lock on attaching.
+#[derive(Default)]
+pub(super) struct AttachLock {
+    is_held: bool,
+    queue: VecDeque<Waiter>,
+    /// The client whose request is in flight.
+    calling: Option<Waiter>,
+}
+
+impl World {
+    /// Attaches the volume of a client, unless it is attached, and then continues with that client.
+    pub(super) fn attach_for(
+        &mut self,
+        index: usize,
+        conn: ConnId,
+        client: AttachFor,
+        arriving: Option<&Arriving>,
+    ) {
+        let waiter = Waiter { conn, attaching: Attaching::new(client, arriving), has_lock: false };
+        self.take_attach_step(index, waiter, AttachStep::Ask);
+    }
+
+    pub(super) fn take_attach_step(&mut self, index: usize, mut waiter: Waiter, step: AttachStep) {
+        let Some(running) = self.running_gateway(index) else { return };
+        if waiter.has_lock && !step.keeps_lock() {
+            waiter.has_lock = false;
+            running.attach_lock.is_held = false;
+        }
+        match step {
+            AttachStep::Ask => {
+                let shard = running.router.shard_for(waiter.attaching.client());
+                self.tell_shard(index, shard, move |world| {
+                    let Some(running) = world.running_gateway(index) else { return };
+                    let RunningShard { core, control, .. } = &running.shards[shard.0];
+                    let step = waiter.attaching.ask(control, core, waiter.has_lock);
+                    world.take_attach_step(index, waiter, step);
+                });
+            }
+            AttachStep::Lock => running.attach_lock.queue.push_back(waiter),
+            AttachStep::Call(request) => {
+                let other = running.attach_lock.calling.replace(waiter);
+                assert!(other.is_none(), "A4: two requests to attach are in flight");
+                self.send_attach(index, *request);
+            }
+            AttachStep::Unwrap(keys) => self.fetch_keys(index, KeyWork::Client(waiter, keys)),
+            AttachStep::Start(reply) => self.start_attachment(index, waiter, *reply),
+            AttachStep::Done => self.continue_after_attach(index, waiter.conn, Ok(None)),
+        }
+        self.pass_lock_on(index);
+    }
+
+    fn pass_lock_on(&mut self, index: usize) {
+        while let Some(running) = self.running_gateway(index).filter(|running| !running.attach_lock.is_held)
+            && let Some(waiter) = running.attach_lock.queue.pop_front()
+        {
+            if running.nbd_sessions.contains_key(&waiter.conn) || running.logins.contains_key(&waiter.conn) {
+                running.attach_lock.is_held = true;
+                self.take_attach_step(index, Waiter { has_lock: true, ..waiter }, AttachStep::Ask);
+            }
+        }
+    }
+
+    fn send_attach(&mut self, index: usize, request: v1::AttachRequest) {
+        let known = self.managers.volume(VolumeId(request.volume_id));
+        let name = known.map_or(&request.volume, |volume| &volume.name).clone();
+        self.before_attach(index, &name);
+        let request = self.sometimes_by_force(request);
+        self.call_manager(Process::Gateway(index), Request::Attach(request));
+    }
+
+    /// Makes some requests take their volume by force, so that gateways that are alive and in use lose volumes too.
+    fn sometimes_by_force(&mut self, request: v1::AttachRequest) -> v1::AttachRequest {
+        if request.redirects && (self.healed || self.fault_random.permille(700)) {
+            return request;
+        }
+        let take_over = self.fault_random.permille(700);
+        v1::AttachRequest { take_over, redirects: false, take_over_epoch: None, ..request }
+    }
+
+    pub(super) fn on_attach_answer(&mut self, index: usize, answer: Option<Box<Answer>>) {
+        let Some(running) = self.running_gateway(index) else { return };
+        let Some(waiter) = running.attach_lock.calling.take() else { return };
+        if let Some(Reply::Attach(reply)) = reply(answer) {
+            let step = waiter.attaching.on_reply(reply);
+            return self.take_attach_step(index, waiter, step);
+        }
+        running.attach_lock.is_held = false;
+        let error = OpenError::new(OpenErrorKind::Unavailable, "not attached");
+        self.end_attach(index, waiter.conn, |_, _| Err(error));
+        self.pass_lock_on(index);
+    }
+
+    fn start_attachment(&mut self, index: usize, waiter: Waiter, reply: v1::AttachReply) {
+        let Waiter { conn, attaching, .. } = waiter;
+        let shard = self.place(index, &reply);
+        self.tell_shard(index, shard, move |world| {
+            world.end_attach(index, conn, |running, now| {
+                let volume = reply.volume.as_ref().map(|volume| VolumeId(volume.id));
+                running.unchecked.extend(volume);
+                let RunningShard { core, control, connections, .. } = &mut running.shards[shard.0];
+                let result = attaching.start(control, core, connections, reply, now);
+                if running.nbd_sessions.get(&conn).is_some_and(|session| session.arriving.is_some()) {
+                    let is_used = volume.is_none_or(|volume| connections.nbd_peers().contains_key(&volume));
+                    assert!(is_used, "A5: a heartbeat would call the volume unused");
+                }
+                result
+            });
+        });
+    }
+
+    fn end_attach(
+        &mut self,
+        index: usize,
+        conn: ConnId,
+        event: impl FnOnce(&mut Running, Moment) -> Result<Option<v1::Redirect>, OpenError>,
+    ) {
+        let Some(result) = self.gateway_event(index, event) else { return };
+        self.note_all_generations(index);
+        self.continue_after_attach(index, conn, result);
+    }
+
+    pub(super) fn continue_after_attach(
+        &mut self,
+        index: usize,
+        conn: ConnId,
+        result: Result<Option<v1::Redirect>, OpenError>,
+    ) {
+        if self.running_gateway(index).is_some_and(|running| running.logins.contains_key(&conn)) {
+            self.advance_login(index, conn, LoginEvent::Attached(result));
+        } else {
+            self.answer_open(index, conn, result.map(drop));
+        }
+    }
+}
