@@ -3,6 +3,7 @@
 
 mod data;
 mod latency;
+mod processor;
 mod restores;
 mod site;
 mod transfers;
@@ -24,8 +25,9 @@ const LARGER: u64 = 4;
 type Part = fn(&Options, &Dev);
 
 /// `transfers` comes first, because later parts change the volume, which then differs from rclone's file.
-const PARTS: [(&str, Part); 5] = [
+const PARTS: [(&str, Part); 6] = [
     ("transfers", transfers::measure),
+    ("processor", processor::measure),
     ("restores", restores::measure),
     ("increments", increments),
     ("latency", latency::measure),
