@@ -64,7 +64,7 @@ pub use format::keys::{Hash, Key};
 pub use format::manifest::Basis;
 pub use format::names::{BadName, JobId, PackId, PinId, Series};
 pub use format::{PACK_BYTES_MAX, VERSION};
-pub use image::{Image, READ_AHEAD_BYTES};
+pub use image::{Fetched, Image, READ_AHEAD_BYTES};
 pub use job::{Accepted, Draft, Order, Outcome, Progress, Subject, Tuning, back_up, clear, edit, repair};
 pub use lacking::lacking;
 pub use memory::MemoryBucket;

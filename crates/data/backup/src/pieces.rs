@@ -4,13 +4,14 @@ use crate::bucket::Pending;
 use crate::error::Error;
 use crate::format::index::{self, Entries, Entry, FANOUT, Place};
 use crate::format::names::Series;
-use crate::format::seal::Opener;
+use crate::format::seal::{Opener, Scratch};
 use crate::repository::Repository;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Shared;
 use std::cell::OnceCell;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The most that one request fetches: 4 MiB of extents that do not compress, with their tags.
 const SPAN_BYTES_MAX: u32 = (4 << 20) + (64 << 10);
@@ -29,8 +30,20 @@ struct Span {
 pub(crate) struct Piece {
     pub(crate) place: Place,
     pub(crate) entry: Entry,
-    span: Rc<Span>,
+    span: Arc<Span>,
     content: OnceCell<Result<Bytes, Error>>,
+    /// Set by its [`Sealed`] copies, so that it is fetched again.
+    is_damaged: Arc<AtomicBool>,
+}
+
+/// A piece that has arrived, and that any thread may open.
+pub(crate) struct Sealed {
+    pub(crate) place: Place,
+    entry: Entry,
+    span: Arc<Span>,
+    /// Those of the whole span.
+    bytes: Bytes,
+    is_damaged: Arc<AtomicBool>,
 }
 
 /// Asks for these pieces at once, and returns them in the order of their places.
@@ -49,12 +62,13 @@ pub(crate) fn fetch(repository: &Repository, series: Series, mut wanted: Vec<(Pl
         let (joined, later) = rest.split_at(rest.iter().take_while(joins).count());
         let opener = Opener::new(repository.key(), series.object(kind, first.pack), kind);
         let bytes = repository.bucket.get(&opener.name, first.offset.into()..end.into()).shared();
-        let span = Rc::new(Span { repository: repository.clone(), opener, start: first.offset, bytes });
+        let span = Arc::new(Span { repository: repository.clone(), opener, start: first.offset, bytes });
         let piece = |&(place, entry): &(Place, Entry)| Piece {
             place,
             entry,
             span: span.clone(),
             content: OnceCell::new(),
+            is_damaged: Arc::default(),
         };
         pieces.extend(joined.iter().map(piece));
         rest = later;
@@ -65,8 +79,14 @@ pub(crate) fn fetch(repository: &Repository, series: Series, mut wanted: Vec<(Pl
 
 impl Piece {
     pub(crate) async fn content(&self) -> Result<Bytes, Error> {
+        let sealed = self.sealed().await?;
+        self.content.get_or_init(|| sealed.open()).clone()
+    }
+
+    pub(crate) async fn sealed(&self) -> Result<Sealed, Error> {
         let bytes = self.span.bytes.clone().await?;
-        self.content.get_or_init(|| self.open(&bytes)).clone()
+        let is_damaged = self.is_damaged.clone();
+        Ok(Sealed { place: self.place, entry: self.entry, span: self.span.clone(), bytes, is_damaged })
     }
 
     /// The entries in a page or a directory.
@@ -76,18 +96,43 @@ impl Piece {
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        matches!(self.content.get(), Some(Err(_)))
+        self.is_damaged.load(Ordering::Relaxed)
             || matches!(self.span.bytes.clone().now_or_never(), Some(Err(_)))
     }
+}
 
-    fn open(&self, bytes: &[u8]) -> Result<Bytes, Error> {
-        let Span { repository, opener, start, .. } = &*self.span;
-        let sealed = bytes.get((self.entry.offset - start) as usize..(self.entry.end() - start) as usize);
-        let sealed = sealed.ok_or_else(|| Error::damaged(&opener.name, "it is too short"))?;
-        let content = opener.open(self.entry.offset as usize, sealed)?;
-        // The tag shows that the piece is what was written there. The hash shows that it is what the index means.
+impl Sealed {
+    pub(crate) fn open(&self) -> Result<Bytes, Error> {
+        let opened = self.own_bytes().and_then(|own| self.span.opener.open(self.entry.offset as usize, own));
+        self.note(opened.and_then(|content| self.verify(&content).map(|()| content)))
+    }
+
+    /// `content` must have the length of the piece's kind.
+    pub(crate) fn open_into(&self, content: &mut [u8], scratch: &mut Scratch) -> Result<(), Error> {
+        let offset = self.entry.offset as usize;
+        let opened =
+            self.own_bytes().and_then(|own| self.span.opener.open_into(offset, own, content, scratch));
+        self.note(opened.and_then(|()| self.verify(content)))
+    }
+
+    fn own_bytes(&self) -> Result<&[u8], Error> {
+        let start = self.span.start;
+        let own = self.bytes.get((self.entry.offset - start) as usize..(self.entry.end() - start) as usize);
+        own.ok_or_else(|| Error::damaged(&self.span.opener.name, "it is too short"))
+    }
+
+    /// The tag shows that the piece is what was written there. The hash shows that it is what the index means.
+    fn verify(&self, content: &[u8]) -> Result<(), Error> {
         let is_meant = content.len() == self.place.level.kind().content_bytes_max()
-            && repository.hash(&content) == self.entry.hash;
-        is_meant.then_some(content).ok_or_else(|| Error::damaged(&opener.name, "it does not match the index"))
+            && self.span.repository.hash(content) == self.entry.hash;
+        if is_meant {
+            Ok(())
+        } else {
+            Err(Error::damaged(&self.span.opener.name, "it does not match the index"))
+        }
+    }
+
+    fn note<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        result.inspect_err(|_| self.is_damaged.store(true, Ordering::Relaxed))
     }
 }

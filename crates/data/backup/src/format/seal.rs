@@ -9,12 +9,16 @@ use bytes::{BufMut, Bytes};
 const MAGIC: &[u8; 8] = b"QUOINBAK";
 pub(crate) const HEADER_BYTES: usize = 12;
 const VERSION_AT: usize = 10;
+const TAG_BYTES: usize = 16;
 /// What sealing adds to a piece at most: its encoding and the tag.
-pub(crate) const OVERHEAD_BYTES: usize = 1 + 16;
+pub(crate) const OVERHEAD_BYTES: usize = 1 + TAG_BYTES;
 
 const PLAIN: u8 = 0;
 const ZSTD: u8 = 1;
 const ZSTD_LEVEL: i32 = 1;
+
+const UNVERIFIED: &str = "its content fails verification";
+const UNDECODABLE: &str = "its content cannot be decoded";
 
 pub(crate) fn header(kind: Kind) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
@@ -95,6 +99,13 @@ impl Sealer {
     }
 }
 
+/// What [`Opener::open_into`] reuses from piece to piece.
+#[derive(Default)]
+pub(crate) struct Scratch {
+    decrypted: Vec<u8>,
+    decompressor: zstd::bulk::Decompressor<'static>,
+}
+
 /// Opens the pieces of one object.
 pub(crate) struct Opener {
     pub(crate) name: String,
@@ -112,7 +123,7 @@ impl Opener {
         let damaged = |why| Error::damaged(&self.name, why);
         let mut opened = piece.to_vec();
         let verified = self.cipher.open_in_place(nonce(offset), associated(self.kind), &mut opened);
-        let length = verified.map_err(|_| damaged("its content fails verification"))?.len();
+        let length = verified.map_err(|_| damaged(UNVERIFIED))?.len();
         opened.truncate(length);
         let max = self.kind.content_bytes_max();
         let content = match opened.split_first() {
@@ -120,7 +131,35 @@ impl Opener {
             Some((&ZSTD, frame)) => decompress(frame, max).map(Bytes::from),
             _ => None,
         };
-        content.ok_or_else(|| damaged("its content cannot be decoded"))
+        content.ok_or_else(|| damaged(UNDECODABLE))
+    }
+
+    /// The same without an allocation, for a piece that must fill `content` exactly.
+    pub(crate) fn open_into(
+        &self,
+        offset: usize,
+        piece: &[u8],
+        content: &mut [u8],
+        Scratch { decrypted, decompressor }: &mut Scratch,
+    ) -> Result<(), Error> {
+        let unverified = || Error::damaged(&self.name, UNVERIFIED);
+        let (sealed, tag) = piece.split_last_chunk::<TAG_BYTES>().ok_or_else(unverified)?;
+        decrypted.resize(decrypted.len().max(sealed.len()), 0);
+        let decrypted = &mut decrypted[..sealed.len()];
+        self.cipher
+            .open_separate_gather(nonce(offset), associated(self.kind), sealed, tag, decrypted)
+            .map_err(|_| unverified())?;
+        let length = match decrypted.split_first() {
+            Some((&PLAIN, plain)) if plain.len() == content.len() => {
+                content.copy_from_slice(plain);
+                Some(plain.len())
+            }
+            Some((&ZSTD, frame)) if content_bytes(frame) == Some(content.len()) => {
+                decompressor.decompress_to_buffer(frame, &mut *content).ok()
+            }
+            _ => None,
+        };
+        if length == Some(content.len()) { Ok(()) } else { Err(Error::damaged(&self.name, UNDECODABLE)) }
     }
 
     /// Opens an object that consists of one piece.
@@ -137,6 +176,9 @@ impl Opener {
 }
 
 fn decompress(frame: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
-    let bytes = zstd::zstd_safe::get_frame_content_size(frame).ok()??;
-    zstd::bulk::decompress(frame, usize::try_from(bytes).ok().filter(|bytes| *bytes <= bytes_max)?).ok()
+    zstd::bulk::decompress(frame, content_bytes(frame).filter(|bytes| *bytes <= bytes_max)?).ok()
+}
+
+fn content_bytes(frame: &[u8]) -> Option<usize> {
+    usize::try_from(zstd::zstd_safe::get_frame_content_size(frame).ok()??).ok()
 }

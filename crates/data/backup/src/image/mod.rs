@@ -4,6 +4,9 @@
 
 mod ahead;
 mod cache;
+mod fetched;
+
+pub use fetched::Fetched;
 
 use crate::error::Error;
 use crate::format::head::Backup;
@@ -88,12 +91,7 @@ impl Image {
     /// The store fails, or something in the range is damaged or missing.
     pub async fn read(&self, range: Range<u64>) -> Result<Vec<Bytes>, Error> {
         let stored = self.stored(&range);
-        let pieces = self.want(stored.clone()).await?;
-        if !stored.is_empty() {
-            // This does not wait for the index. It has asked for what is missing of it, and a later read finds that.
-            let ask = |chunk| self.want(self.stored(&chunk)).now_or_never().is_some();
-            self.streams.borrow_mut().after(&stored, ask);
-        }
+        let pieces = self.want_and_look_ahead(&stored).await?;
         let (mut parts, mut at) = (Vec::new(), range.start);
         for piece in pieces {
             let Range { start, end } = piece.place.bytes();
@@ -104,6 +102,20 @@ impl Image {
         }
         push_zeros(&mut parts, range.end.saturating_sub(at));
         Ok(parts)
+    }
+
+    /// Downloads like [`Self::read`], and leaves the rest to the caller. The content is not cached, so this is for data that
+    /// is read once.
+    ///
+    /// # Errors
+    /// The store fails, an object is missing, or the index is damaged there.
+    pub async fn fetch(&self, range: Range<u64>) -> Result<Fetched, Error> {
+        let stored = self.stored(&range);
+        let mut extents = Vec::new();
+        for piece in self.want_and_look_ahead(&stored).await? {
+            extents.push(piece.sealed().await?);
+        }
+        Ok(Fetched { range, size_bytes: self.backup.size_bytes, extents })
     }
 
     /// The hash of each extent that the range touches within the size; `None` for zeros. It reads only the index. The
@@ -183,6 +195,16 @@ impl Image {
     fn stored(&self, range: &Range<u64>) -> Range<u64> {
         let end = range.end.min(self.backup.size_bytes);
         if range.start < end { range.start..end } else { 0..0 }
+    }
+
+    async fn want_and_look_ahead(&self, stored: &Range<u64>) -> Result<Vec<Rc<Piece>>, Error> {
+        let pieces = self.want(stored.clone()).await?;
+        if !stored.is_empty() {
+            // This does not wait for the index. It has asked for what is missing of it, and a later read finds that.
+            let ask = |chunk| self.want(self.stored(&chunk)).now_or_never().is_some();
+            self.streams.borrow_mut().after(stored, ask);
+        }
+        Ok(pieces)
     }
 
     async fn want(&self, range: Range<u64>) -> Result<Vec<Rc<Piece>>, Error> {

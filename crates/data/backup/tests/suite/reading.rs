@@ -14,6 +14,13 @@ pub(crate) fn open(rig: &mut Rig, backup: &Backup) -> Image {
     image.unwrap()
 }
 
+/// Reads into a buffer that has been used before.
+fn fetch(rig: &mut Rig, image: &Image, range: std::ops::Range<u64>) -> Result<Vec<u8>, Error> {
+    let mut buffer = vec![0xee; (range.end - range.start) as usize];
+    rig.run(async |_| image.fetch(range.clone()).await)?.open_into(&mut buffer)?;
+    Ok(buffer)
+}
+
 /// The extents whose state is not `usual`.
 fn states(
     rig: &mut Rig,
@@ -56,6 +63,7 @@ fn reads_states_hashes_and_comparisons_agree_with_the_snapshots() {
             let range = start..start + random.between(1, 3 * EXTENT);
             let data = rig.run(async |_| image.read(range.clone()).await).unwrap().concat();
             assert!(data == new.read(range.clone()), "seed {seed}: {range:?}");
+            assert!(fetch(&mut rig, &image, range.clone()) == Ok(data), "seed {seed}: {range:?}");
         }
         let (end, before, after) = (new.size_bytes + MIB, old.data(), new.data());
         let with_data = after.keys().map(|extent| (*extent, BlockState::Data));
@@ -139,4 +147,19 @@ fn a_failure_is_not_remembered_even_if_it_was_read_ahead() {
     }
     rig.refused = None;
     assert!(rig.run(async |_| image.read(0..12 * MIB).await).unwrap().concat() == volume.read(0..12 * MIB));
+}
+
+#[test]
+fn what_turns_out_to_be_damaged_after_it_was_fetched_is_downloaded_again() {
+    let mut rig = Rig::new();
+    let mut volume = Model::new(GIB, GIB);
+    volume.write([1], Fill::Noise);
+    volume.write([3], Fill::Text);
+    let backup = rig.back_up(&volume);
+    let image = open(&mut rig, &backup);
+    let pack = rig.names("data/").remove(0);
+    rig.alter(&pack, |bytes| bytes[20] ^= 1);
+    assert!(matches!(fetch(&mut rig, &image, 0..MIB), Err(Error::Damaged { .. })));
+    rig.alter(&pack, |bytes| bytes[20] ^= 1);
+    assert!(fetch(&mut rig, &image, 0..MIB).unwrap() == volume.read(0..MIB));
 }

@@ -6,6 +6,7 @@
 //!
 //! Whatever cannot be done now is refused, and the reader asks again. Only damage makes it give up.
 
+mod buffers;
 mod compare;
 mod images;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod verdicts;
 pub use compare::{Mark, MarkError};
 
 use crate::pins::{id_of, series_of};
+use buffers::Buffers;
 use bytes::Bytes;
 use images::{Images, Open};
 use quoin_api::v1;
@@ -64,6 +66,14 @@ pub trait Surroundings {
         volume: VolumeId,
         mark: SnapshotId,
     ) -> impl Future<Output = Result<Self::Mark, String>>;
+
+    /// Does work that keeps a processor busy. A process with threads uses another one for that.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> {
+        std::future::ready(work())
+    }
 }
 
 /// A restore, as the managers have described it.
@@ -156,6 +166,7 @@ pub struct Server<S: Surroundings> {
     /// How many repositories they name.
     repositories: Cell<u64>,
     images: RefCell<Images<S::Mark>>,
+    buffers: RefCell<Buffers>,
     requests: Requests,
     last_request: Cell<u64>,
     /// The last failure of each restore, and when that was.
@@ -173,6 +184,7 @@ impl<S: Surroundings> Server<S> {
             orders,
             repositories: Cell::new(0),
             images,
+            buffers: RefCell::default(),
             requests,
             last_request,
             failures,
@@ -186,6 +198,9 @@ impl<S: Surroundings> Server<S> {
         self.failures.borrow_mut().retain(|id, _| orders.contains_key(id));
         self.repositories
             .set(orders.values().map(|order| &order.repository).collect::<BTreeSet<_>>().len() as u64);
+        if orders.is_empty() {
+            self.buffers.take();
+        }
         self.orders.replace(orders);
     }
 
@@ -232,18 +247,32 @@ impl<S: Surroundings> Server<S> {
         // The extents that it touches, and their copy in the reply.
         let kind = if u64::from(length) > BACKUP_READ_BYTES_MAX { Kind::Fill } else { Kind::Small };
         let share = self.admit(snapshot, 2 * (u64::from(length) + EXTENT_BYTES), kind);
-        let read = async |image: &Image, _: &Open<S::Mark>| image.read(range).await;
-        let result = match self.serve(cluster, snapshot, share.as_ref(), read).await {
-            Ok(parts) => {
-                let data = Bytes::from(parts.concat());
-                ReadResult::Data { checksums: quoin_wire::block_checksums(&data), data }
+        let read = async |image: &Image, _: &Open<S::Mark>| {
+            if kind == Kind::Fill {
+                self.read_for_fill(image, range).await
+            } else {
+                read_for_client(image, range).await
             }
-            Err(refusal) => ReadResult::Refused(refusal),
         };
+        let result =
+            self.serve(cluster, snapshot, share.as_ref(), read).await.unwrap_or_else(ReadResult::Refused);
         Some(Reply {
             message: Message::ReadSnapshotReply(ReadReply { id, replica, result, times: None }),
             _share: share,
         })
+    }
+
+    async fn read_for_fill(&self, image: &Image, range: Range<u64>) -> Result<ReadResult, Error> {
+        let length = (range.end - range.start) as usize;
+        let fetched = image.fetch(range).await?;
+        let mut buffer = self.buffers.borrow_mut().take(length);
+        let open = move || {
+            let checksums = fetched.open_into(&mut buffer).map(|()| quoin_wire::block_checksums(&buffer));
+            (buffer, checksums)
+        };
+        let (buffer, checksums) = self.surroundings.compute(open).await;
+        let data = self.buffers.borrow_mut().lend(buffer);
+        Ok(ReadResult::Data { checksums: checksums?, data })
     }
 
     async fn changes(&self, cluster: ClusterId, request: Changes) -> Option<Reply> {
@@ -359,6 +388,13 @@ impl<S: Surroundings> Server<S> {
         failures.insert(id, (error, self.now.get()));
         Err(refusal)
     }
+}
+
+/// It does not queue behind fills, and its extents stay in the cache for the reads that follow.
+async fn read_for_client(image: &Image, range: Range<u64>) -> Result<ReadResult, Error> {
+    let mut parts = image.read(range).await?;
+    let data = if parts.len() == 1 { parts.remove(0) } else { Bytes::from(parts.concat()) };
+    Ok(ReadResult::Data { checksums: quoin_wire::block_checksums(&data), data })
 }
 
 /// The bytes of the backup that a request means; `None` unless they are within one segment.

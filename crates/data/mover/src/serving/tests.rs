@@ -395,3 +395,19 @@ fn requests_that_wait_for_one_repository_leave_memory_for_another() {
         assert!(!waiting.is_empty() && server.admit(SnapshotId(2), COMPARISON_BYTES, kind).is_some());
     }
 }
+
+#[test]
+fn a_fill_gets_nothing_of_the_one_before() {
+    let disk = Disk { extents: vec![1, 2, 3, 4, 5, 0, 6, 0, 7], ..Disk::default() };
+    let (mut store, server) = serving(&disk.extents, Disk::default());
+    let length = 5 * EXTENT as u32;
+    for offset in [0, u64::from(length), BLOCK_BYTES] {
+        let read = ReadSnapshot { id: 1, replica: FIRST, snapshot: SnapshotId(1), offset, length };
+        let Message::ReadSnapshotReply(reply) = store.ask(&server, Message::ReadSnapshot(read)) else {
+            panic!("another reply")
+        };
+        let data = Bytes::from(disk.data(offset..offset + u64::from(length)).concat());
+        let expected = ReadResult::Data { checksums: quoin_wire::block_checksums(&data), data };
+        assert!(reply.result == expected, "at {offset}");
+    }
+}
