@@ -3,6 +3,7 @@
 use crate::Config;
 use crate::attempt::{self, Running};
 use crate::metrics::Metrics;
+use crate::pool::Pool;
 use crate::repositories::Repositories;
 use crate::restores::{self, Process, Restores, Session};
 use quoin_api::v1;
@@ -86,7 +87,11 @@ impl Driver {
         sessions: UnboundedReceiver<Session>,
         stop: &CancellationToken,
     ) -> io::Result<()> {
-        let process = Process { repositories: self.repositories.clone(), managers: self.managers.clone() };
+        let process = Process {
+            repositories: self.repositories.clone(),
+            managers: self.managers.clone(),
+            pool: Pool::start()?,
+        };
         let restores =
             restores::start(process, sessions, self.metrics.served_bytes.clone(), self.threads.token())?;
         let work = async {

@@ -1,9 +1,10 @@
-//! The shell of a mover: its repositories, heartbeats, ports, a thread for each job and one for restores. It
+//! The shell of a mover: its repositories, heartbeats, ports, a thread for each job and some for restores. It
 //! decides nothing; `quoin_mover` and the managers do.
 
 mod attempt;
 mod driver;
 mod metrics;
+mod pool;
 mod repositories;
 mod restores;
 mod service;

@@ -1,6 +1,7 @@
 //! Runs the [`Server`] of restores and its sessions. They have a thread of their own, because they decrypt and hash.
 
 use crate::PATIENCE;
+use crate::pool::Pool;
 use crate::repositories::Repositories;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -158,6 +159,7 @@ async fn serve(
 pub(crate) struct Process {
     pub(crate) repositories: Repositories,
     pub(crate) managers: Managers,
+    pub(crate) pool: Pool,
 }
 
 impl Surroundings for Process {
@@ -177,6 +179,10 @@ impl Surroundings for Process {
         let found = found.map_err(|status| Refusal::from(&status).message)?;
         let inherits = found.location.levels.len() > 1;
         Ok(OpenMark { snapshot: Snapshot::open(self.managers.clone(), found, PATIENCE), inherits })
+    }
+
+    async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        self.pool.run(work).await
     }
 }
 
