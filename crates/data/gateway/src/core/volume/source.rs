@@ -14,6 +14,7 @@ mod facts;
 mod fill;
 mod questions;
 mod reads;
+mod window;
 
 pub use background::FillReport;
 pub(super) use reads::Overlay;

@@ -5,14 +5,13 @@
 //! nothing is passed in long runs, so a segment without anything to fill costs one question.
 
 use super::facts::Topic;
+use super::window::Window;
 use super::{Cause, Content, LinkTable, Need, Source, SourceSpec, Task, Volume, run_of};
 use quoin_replication::writer::{Failure, Request};
 use quoin_types::limits::{ERASE_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{EXTENT_BYTES, Moment, mark};
 use std::time::Duration;
 
-/// How many fills are in flight while no client works.
-const WINDOW: usize = 4;
 /// While clients work, there is one fill at a time, and then a pause that is this many times as long.
 const PAUSE_FACTOR: u32 = 3;
 /// When a fill counts as stuck, in units of [`quoin_replication::Timing::unanswered_max`].
@@ -51,6 +50,7 @@ pub(super) struct Background {
     flushing: Option<usize>,
     /// Whether to look for work. Clients' events do not cause that, because it takes time.
     is_due: bool,
+    window: Window,
     resume_at: Moment,
     began_at: Moment,
     heard_at: Moment,
@@ -71,6 +71,7 @@ impl Background {
             again_from: None,
             flushing: None,
             is_due: false,
+            window: Window::new(now),
             resume_at: now,
             began_at: now,
             heard_at: now,
@@ -105,6 +106,11 @@ impl Background {
     /// The fill that begins at this extent has ended. No pause is longer than `pause`.
     pub(super) fn ended(&mut self, extent: u64, failure: Option<Failure>, pause: Duration, now: Moment) {
         self.wake(now);
+        if failure.is_some() || self.yields(pause, now) {
+            self.window = Window::new(now);
+        } else {
+            self.window.on_filled(now);
+        }
         let Some(failure) = failure else {
             self.has_only_damage_left = false;
             if self.obstacle.take_if(|obstacle| *obstacle == Failure::NoSpace).is_some() {
@@ -224,7 +230,7 @@ impl Volume {
         {
             return;
         }
-        let window = if background.yields(pause, now) { 1 } else { WINDOW };
+        let window = if background.yields(pause, now) { 1 } else { background.window.fills() };
         let end = self.spec.size_bytes.div_ceil(EXTENT_BYTES);
         for _ in 0..RUNS_MAX {
             let has_room = self.source.as_ref().is_some_and(|source| source.fills_in_flight() < window);
@@ -342,6 +348,21 @@ impl Volume {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_or_a_failure_takes_the_window_back() {
+        let now = Moment::ZERO;
+        let pause = Duration::from_secs(1);
+        for (client_at, failure) in [(Some(now), None), (None, Some(Failure::NoSpace))] {
+            let mut background = Background::new(now);
+            let first = background.window.fills();
+            (0..100).for_each(|extent| background.ended(extent, None, pause, now));
+            assert!(background.window.fills() > first);
+            background.client_at = client_at;
+            background.ended(100, failure, pause, now);
+            assert_eq!(background.window.fills(), first);
+        }
+    }
 
     #[test]
     fn damage_slows_down_only_the_sweeps_that_come_back_for_it() {
