@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use quoin_api::v1;
 use quoin_backup::Repository;
 use quoin_identity::{Accepted, Security};
-use quoin_mover::{Mark, MarkError, Server, Surroundings};
+use quoin_mover::{Grants, Mark, MarkError, Server, Surroundings};
 use quoin_os::clock;
 use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
 use quoin_rpc::{Managers, Refusal};
@@ -19,7 +19,6 @@ use quoin_transport::{Inbox, Outbox, Stream};
 use quoin_types::block::BlockRun;
 use quoin_types::{ClusterId, SnapshotId, VolumeId};
 use quoin_wire::{Message, ReadResult};
-use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
@@ -121,7 +120,8 @@ async fn serve(
         timeout(SEND_MAX, outbox.drain()).await?
     };
     send(&Message::HelloReply(greeting)).await?;
-    let (mut answers, mut granted) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut answers = FuturesUnordered::new();
+    let mut grants = Grants::default();
     let mut shut_out = std::pin::pin!(quoin_transport::until_shut_out(security, &stream));
     loop {
         // Each request is admitted or refused before the next one is taken.
@@ -137,18 +137,17 @@ async fn serve(
                     served_bytes.inc_by(data.len() as u64);
                 }
             }
-            // G1
             message = inbox.receive(&stream) => match message? {
                 Message::Grant(signed) => match security.accept_grant(stream.origin(), hello.cluster.as_bytes(), &signed) {
-                    Ok(grant) => granted.extend(grant.snapshots),
+                    Ok(grant) => grants.on_grant(&grant),
                     Err(error) => refusals::record("invalid_grant", &caller, error),
                 },
-                message => match message.snapshot_read().zip(message.refusal_to_reader()) {
-                    Some((id, refusal)) if security.is_required() && !granted.contains(&id.0) => {
+                message => match grants.refusal(&message, security.is_required()) {
+                    Some((id, refusal)) => {
                         refusals::record("no_grant", &caller, format_args!("it has no grant for restore {id}"));
                         send(&refusal).await?;
                     }
-                    _ => answers.push(server.answer(hello.cluster, message)),
+                    None => answers.push(server.answer(hello.cluster, message)),
                 },
             },
         }

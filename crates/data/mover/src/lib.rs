@@ -23,7 +23,7 @@ pub use feed::{Feed, subject};
 pub use listing::{Listed, list};
 pub use lookout::Lookout;
 pub use pins::{head_of, wrappings};
-pub use serving::{Mark, MarkError, Reply, Server, Surroundings, greet};
+pub use serving::{Grants, Mark, MarkError, Reply, Server, Surroundings, greet};
 pub use stall::{StallLimits, upload_wait_max};
 pub use standbys::{is_rival, latest, look, newest, newest_together, predates, summary};
 pub use upkeep::expired;

@@ -139,7 +139,7 @@ pub(crate) struct Setup {
     pub(crate) has_policy: bool,
     /// Whether volumes are encrypted, and rewrapped.
     pub(crate) has_keys: bool,
-    /// Whether storage nodes ask for grants.
+    /// Whether storage nodes and movers ask for grants.
     pub(crate) is_secure: bool,
     pub(crate) backups: BackupSetup,
     /// Whether the last gateway does not know sources, until the faults end.

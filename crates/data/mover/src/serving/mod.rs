@@ -1,19 +1,21 @@
 //! Serves the backups that are being restored, with the messages that read a snapshot from a storage node (rule F8).
 //!
 //! Call [`Server::on_orders`] with each reply to a heartbeat, and [`Server::tick`] about once a second. Begin a session
-//! with [`greet`], and pass each further message to [`Server::answer`]. Like the operations of `quoin_backup`, that only
-//! waits for the answers to its calls, and any number may be under way on one thread.
+//! with [`greet`], and pass each further message that its [`Grants`] allow to [`Server::answer`]. Like the operations of
+//! `quoin_backup`, that only waits for the answers to its calls, and any number may be under way on one thread.
 //!
 //! Whatever cannot be done now is refused, and the reader asks again. Only damage makes it give up.
 
 mod buffers;
 mod compare;
+mod grants;
 mod images;
 #[cfg(test)]
 mod tests;
 mod verdicts;
 
 pub use compare::{Mark, MarkError};
+pub use grants::Grants;
 
 use crate::pins::{id_of, series_of};
 use buffers::Buffers;

@@ -411,3 +411,15 @@ fn a_fill_gets_nothing_of_the_one_before() {
         assert!(reply.result == expected, "at {offset}");
     }
 }
+
+#[test]
+fn a_session_of_a_secure_cluster_reads_what_any_of_its_grants_names() {
+    let mut grants = Grants::default();
+    for restore in [1, 2] {
+        grants.on_grant(&v1::Grant { snapshots: vec![restore], ..Default::default() });
+    }
+    let refusal =
+        |restore, is_secure| grants.refusal(&reading(restore, 0), is_secure).map(|(_, reply)| outcome(reply));
+    assert_eq!([1, 2, 3].map(|restore| refusal(restore, true)), [None, None, Some(Err(Refusal::WrongState))]);
+    assert_eq!(refusal(3, false), None);
+}

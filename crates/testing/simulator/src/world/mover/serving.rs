@@ -5,8 +5,10 @@ use crate::world::World;
 use crate::world::frames::{Inbox, brief, frame};
 use crate::world::network::{CALLED, ConnId};
 use bytes::Bytes;
+use prost::Message as _;
+use quoin_api::v1;
 use quoin_backup::{Repository, Task};
-use quoin_mover::{Mark, MarkError, Reply, Surroundings};
+use quoin_mover::{Grants, Mark, MarkError, Reply, Surroundings};
 use quoin_replication::reader::{Answer, Request, SnapshotRef};
 use quoin_replication::writer::Failure;
 use quoin_types::block::BlockRun;
@@ -77,33 +79,57 @@ pub(super) struct Session {
     inbox: Inbox,
     /// Known once it has been greeted.
     cluster: Option<ClusterId>,
+    grants: Grants,
     answers: Vec<Task<'static, Option<Reply>>>,
+}
+
+/// G1: repeats a request with a grant for nothing, and with one for another restore. Returns the one that works.
+fn intrude(message: &Message) -> Option<v1::Grant> {
+    let other = message.snapshot_read()?.0 ^ 1;
+    let wrong = [Vec::new(), vec![other]].map(|snapshots| v1::Grant { snapshots, ..Default::default() });
+    wrong.into_iter().find(|grant| {
+        let mut grants = Grants::default();
+        grants.on_grant(grant);
+        grants.refusal(message, true).is_none()
+    })
 }
 
 impl World {
     pub(super) fn take_from_gateway(&mut self, index: usize, conn: ConnId, bytes: &Bytes) {
+        let is_secure = self.setup.is_secure;
         let Some(running) = self.running_mover(index) else { return };
-        let (session, mut greeting) = (running.sessions.entry(conn).or_default(), None);
+        let session = running.sessions.entry(conn).or_default();
+        let mut replies = Vec::new();
         let messages = match session.inbox.take(bytes) {
             Ok(messages) => messages,
             Err(error) => return self.fail(format!("mover {index} received an invalid frame: {error}")),
         };
         for message in messages {
             match (session.cluster, message) {
-                // Only its shell checks these.
-                (Some(_), Message::Grant(_)) => {}
+                (Some(_), Message::Grant(signed)) => {
+                    session.grants.on_grant(&v1::Grant::decode(signed).expect("the world has encoded it"));
+                }
                 (Some(cluster), message) => {
+                    if is_secure && let Some(grant) = intrude(&message) {
+                        return self.fail(format!("at mover {index}, {grant:?} allows {message:?}"));
+                    }
+                    // A reader may still ask for a restore that it has just let go of.
+                    if let Some((_, refusal)) = session.grants.refusal(&message, is_secure) {
+                        replies.push(refusal);
+                        continue;
+                    }
                     let server = running.server.clone();
                     session.answers.push(Task::new(async move { server.answer(cluster, message).await }));
                 }
                 (None, Message::Hello(hello)) => {
-                    (session.cluster, greeting) = (Some(hello.cluster), quoin_mover::greet(&hello));
+                    session.cluster = Some(hello.cluster);
+                    replies.extend(quoin_mover::greet(&hello).map(Message::HelloReply));
                 }
                 (None, message) => return self.fail(format!("mover {index} is greeted with {message:?}")),
             }
         }
-        if let Some(greeting) = greeting {
-            self.send_on(conn, CALLED, frame(&Message::HelloReply(greeting)));
+        for reply in &replies {
+            self.send_on(conn, CALLED, frame(reply));
         }
         self.advance_mover(index);
     }
