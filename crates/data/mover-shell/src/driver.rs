@@ -4,10 +4,9 @@ use crate::Config;
 use crate::attempt::{self, Running};
 use crate::metrics::Metrics;
 use crate::pool::Pool;
-use crate::repositories::Repositories;
 use crate::restores::{self, Process, Restores, Session};
 use quoin_api::v1;
-use quoin_mover::{Lookout, Mover, Output, Profile, StallLimits, failed};
+use quoin_mover::{Lookout, Mover, Output, Profile, Repositories, StallLimits, failed};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::InstanceId;
 use quoin_types::identity::{Principal, Role};
@@ -165,16 +164,10 @@ impl Driver {
     }
 
     fn look(&self, order: v1::LookOrder) {
-        let (repository, events) =
-            (self.repositories.find_for_restores(&order.repository_id), self.events.clone());
+        let repositories = self.repositories.clone();
+        let events = self.events.clone();
         tokio::spawn(async move {
-            let sighting = match repository {
-                Some(repository) => quoin_mover::look(&repository.listing_once(), order).await,
-                None => {
-                    let trouble = "the mover cannot open the repository".to_owned();
-                    v1::Sighting { order: Some(order), trouble, ..Default::default() }
-                }
-            };
+            let sighting = repositories.look(order).await;
             // The mover may be stopping.
             let _ = events.send(Event::Seen(sighting));
         });

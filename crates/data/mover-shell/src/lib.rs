@@ -12,10 +12,10 @@ mod service;
 use driver::Driver;
 use metrics::Metrics;
 use quoin_backup_shell::Settings;
+use quoin_mover::Repositories;
 use quoin_rpc::membership::{JoinError, Membership, Past};
 use quoin_rpc::{Managers, connections};
 use quoin_types::identity::{Principal, Role};
-use repositories::Repositories;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -126,7 +126,7 @@ async fn run_mover(config: Config, stop: CancellationToken) -> Result<(), RunErr
     tokio::select! {
         served = admin => served.map_err(RunError::Admin),
         served = service::serve(incoming, security.clone(), repositories.clone(), events.clone()) => Ok(served?),
-        never = repositories.keep_open(&config, &events) => match never {},
+        never = repositories::keep_open(&repositories, &config, &events) => match never {},
         ended = driver.run(received, accepted, &stop) => ended.map_err(RunError::Thread),
     }
 }

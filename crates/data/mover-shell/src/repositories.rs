@@ -1,124 +1,58 @@
-//! Keeps the repositories open. Each is probed now and then, and opened afresh if that fails or its key file has changed.
+//! Opens and probes the repositories when [`Repositories`] asks for that.
 
 use crate::driver::{Event, Events};
 use crate::{Config, PATIENCE};
 use futures_util::future::{join_all, try_join};
 use quoin_backup::Repository;
-use quoin_backup_shell::{Error, Limit, Limits, Location, Settings};
-use quoin_mover::upload_wait_max;
-use std::collections::BTreeMap;
+use quoin_backup_shell::{Error, Limit, Limits, Settings};
+use quoin_mover::{Access, NotOpened, Opened, Repositories, Tended, upload_wait_max};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Requests to a bucket cost money, so this is not short.
-const REOPEN_EVERY: Duration = Duration::from_secs(60);
-/// After a failure the pause begins with this, and doubles.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(16);
-
-/// A repository, opened twice. Each has its own turns, so that no client's read waits behind the uploads of jobs.
-struct Open {
-    for_jobs: Repository,
-    for_restores: Repository,
-    location: Location,
-    /// If not, it is kept for its id, and for its key: once both copies of that are lost, it only exists here.
-    is_usable: bool,
+struct Configured<'a> {
+    settings: &'a Settings,
+    limits: Limits,
+    /// The position of the first repository in the settings that has the same location.
+    location: usize,
 }
 
-/// The repositories that have been opened, by their names. Clones share them.
-#[derive(Clone, Default)]
-pub(crate) struct Repositories(Arc<Mutex<BTreeMap<String, Open>>>);
-
-impl Repositories {
-    pub(crate) fn find(&self, id: &[u8]) -> Option<Repository> {
-        self.usable(id, |open| &open.for_jobs)
+impl Access for Configured<'_> {
+    async fn open(&self) -> Result<Opened, NotOpened> {
+        let once = || self.settings.open_limited(PATIENCE, self.limits.clone());
+        let (for_jobs, for_restores) = try_join(once(), once()).await.map_err(|error| NotOpened {
+            why: error.to_string(),
+            is_damage: matches!(&error, Error::Repository(error) if error.is_damage()),
+        })?;
+        Ok(Opened { for_jobs, for_restores, location: self.location })
     }
 
-    pub(crate) fn find_for_restores(&self, id: &[u8]) -> Option<Repository> {
-        self.usable(id, |open| &open.for_restores)
+    async fn still_opens(&self, repository: &Repository) -> bool {
+        self.settings.still_opens(repository).await
     }
+}
 
-    fn usable(&self, id: &[u8], which: fn(&Open) -> &Repository) -> Option<Repository> {
-        self.lock().values().filter(|open| open.is_usable).map(which).find(|one| one.id() == id).cloned()
-    }
+pub(crate) async fn keep_open(repositories: &Repositories, config: &Config, events: &Events) -> Infallible {
+    let limits = Limits {
+        uploads: config.upload_rate.map(|rate| Limit::new(rate, upload_wait_max(config.jobs_max, rate))),
+        downloads: config.download_rate.map(|rate| Limit::new(rate, Duration::ZERO)),
+    };
+    let all = &config.repositories;
+    let each = all.iter().map(|(name, settings)| {
+        let location = all.values().take_while(|other| other.location != settings.location).count();
+        keep_one_open(repositories, name, Configured { settings, limits: limits.clone(), location }, events)
+    });
+    join_all(each).await;
+    std::future::pending().await
+}
 
-    /// Keeps a repository, and returns its id. Orders name only that, and a copy has the same. So neither of the two is
-    /// used, because a backup could end up in the wrong one.
-    fn insert(&self, name: &str, open: Open, events: &Events) -> Result<[u8; 16], String> {
-        let refusal = |other: &str| {
-            format!("it is the same as repository {other}, or a copy; a mover can only have one")
-        };
-        let (id, mut all) = (open.for_jobs.id(), self.lock());
-        let mut result = Ok(id);
-        for (other, known) in all.iter_mut().filter(|(other, _)| *other != name) {
-            if known.for_jobs.id() == id && known.location != open.location {
-                if std::mem::take(&mut known.is_usable) {
-                    // The mover may be stopping.
-                    let _ = events.send(Event::Opened(other.clone(), Err(refusal(name))));
-                }
-                result = Err(refusal(other));
-            }
-        }
-        all.insert(name.to_owned(), Open { is_usable: result.is_ok(), ..open });
-        result
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Open>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) async fn keep_open(&self, config: &Config, events: &Events) -> Infallible {
-        let limits = Limits {
-            uploads: config.upload_rate.map(|rate| Limit::new(rate, upload_wait_max(config.jobs_max, rate))),
-            downloads: config.download_rate.map(|rate| Limit::new(rate, Duration::ZERO)),
-        };
-        let all = &config.repositories;
-        join_all(all.iter().map(|(name, settings)| self.keep_one_open(name, settings, &limits, events)))
-            .await;
-        std::future::pending().await
-    }
-
-    async fn keep_one_open(&self, name: &str, settings: &Settings, limits: &Limits, events: &Events) {
-        let mut retry = RETRY_MIN;
-        loop {
-            let last = self.lock().get(name).map(|open| open.for_jobs.clone());
-            let once = || settings.open_limited(PATIENCE, limits.clone());
-            let open = || try_join(once(), once());
-            let mut opened = open().await;
-            if let (Err(Error::Repository(error)), Some(last)) = (&opened, last)
-                && error.is_damage()
-                && last.mend_keys().await.is_ok()
-            {
-                opened = open().await;
-            }
-            let opened = opened.map_err(|error| error.to_string()).and_then(|(for_jobs, for_restores)| {
-                let location = settings.location.clone();
-                self.insert(name, Open { for_jobs, for_restores, location, is_usable: true }, events)
-            });
-            let (opened, pause) = match opened {
-                Ok(id) => {
-                    retry = RETRY_MIN;
-                    (Ok(id), REOPEN_EVERY)
-                }
-                Err(error) => {
-                    self.lock().entry(name.to_owned()).and_modify(|open| open.is_usable = false);
-                    let pause = retry;
-                    retry = (retry * 2).min(RETRY_MAX);
-                    (Err(error), pause)
-                }
-            };
-            if events.send(Event::Opened(name.to_owned(), opened)).is_err() {
+async fn keep_one_open(repositories: &Repositories, name: &str, access: Configured<'_>, events: &Events) {
+    loop {
+        let Tended { news, pause } = repositories.tend(name, &access).await;
+        for (name, opened) in news {
+            if events.send(Event::Opened(name, opened)).is_err() {
                 return;
             }
-            tokio::time::sleep(pause).await;
-            let usable =
-                || self.lock().get(name).filter(|open| open.is_usable).map(|open| open.for_restores.clone());
-            while let Some(repository) = usable()
-                && settings.still_opens(&repository).await
-            {
-                tokio::time::sleep(REOPEN_EVERY).await;
-            }
         }
+        tokio::time::sleep(pause).await;
     }
 }

@@ -2,14 +2,13 @@
 
 use crate::PATIENCE;
 use crate::pool::Pool;
-use crate::repositories::Repositories;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use prometheus_client::metrics::counter::Counter;
 use quoin_api::v1;
 use quoin_backup::Repository;
 use quoin_identity::{Accepted, Security};
-use quoin_mover::{Grants, Mark, MarkError, Server, Surroundings};
+use quoin_mover::{Grants, Mark, MarkError, Repositories, Server, Surroundings};
 use quoin_os::clock;
 use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
 use quoin_rpc::{Managers, Refusal};

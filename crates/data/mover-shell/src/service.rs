@@ -1,12 +1,11 @@
 //! The gRPC service through which commands learn what a repository holds, without its credentials and key.
 
 use crate::driver::{Event, Events};
-use crate::repositories::Repositories;
 use futures_util::Stream;
 use quoin_api::v1;
 use quoin_backup::{Error, Series};
 use quoin_identity::Security;
-use quoin_mover::Listed;
+use quoin_mover::{Listed, Repositories};
 use quoin_rpc::connections::{Connection, Guarded, Visitor};
 use quoin_rpc::{Mover, MoverServer, Refusal};
 use std::collections::BTreeMap;

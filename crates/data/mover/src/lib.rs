@@ -3,7 +3,8 @@
 //!
 //! [`Mover`] follows the managers' orders, and makes the heartbeats. [`Work`] is one attempt, which a [`Feed`]
 //! connects to a reader. [`list`] answers those who ask what a repository holds, and [`Server`] serves the backups that
-//! are being restored. A [`Lookout`] watches repositories for standbys. `quoin_mover_shell` runs them.
+//! are being restored. A [`Lookout`] watches repositories for standbys, and [`Repositories`] keeps them open.
+//! `quoin_mover_shell` runs them.
 
 mod agent;
 pub mod current;
@@ -11,6 +12,7 @@ mod feed;
 mod listing;
 mod lookout;
 mod pins;
+mod repositories;
 mod serving;
 mod stall;
 mod standbys;
@@ -23,6 +25,7 @@ pub use feed::{Feed, subject};
 pub use listing::{Listed, list};
 pub use lookout::Lookout;
 pub use pins::{head_of, wrappings};
+pub use repositories::{Access, NotOpened, Opened, Repositories, Tended};
 pub use serving::{Grants, Mark, MarkError, Reply, Server, Surroundings, greet};
 pub use stall::{StallLimits, upload_wait_max};
 pub use standbys::{is_rival, latest, look, newest, newest_together, predates, summary};

@@ -2,7 +2,7 @@
 //! while the faults go on.
 
 use super::bucket::series_of;
-use super::mover::MoverProcess;
+use super::mover::{MoverProcess, opening};
 use super::visitor::Visitor;
 use super::{Process, World};
 use crate::checker::{backups_are_whole, restores_are_pinned, sources_are_inherited, standbys_follow};
@@ -14,6 +14,7 @@ use quoin_cluster::SnapshotState;
 use quoin_cluster::backups::{Job, JobStage, Task};
 use quoin_cluster_manager::member::Request;
 use quoin_types::VolumeId;
+use quoin_types::random::Random;
 use std::collections::BTreeSet;
 
 /// The average time between the actions of the operator, and between those of the visitor.
@@ -26,7 +27,11 @@ const BACKUPS_MAX: usize = 4;
 impl World {
     /// Creates the repository, and the movers on the machines from this one on.
     pub(super) fn prepare_backups(&mut self, first_machine: usize) {
-        self.visitor = Some(Visitor::new(backups_are_whole::open(&mut self.bucket.objects)));
+        let (repository, calls) = backups_are_whole::open(&mut self.bucket.objects);
+        let random = Random::new(self.id_random.next());
+        let result = opening::check_mishaps(&self.bucket.objects, repository.id(), random);
+        self.fail_if(result);
+        self.visitor = Some(Visitor::new((repository, calls)));
         for index in 0..self.setup.backups.movers {
             self.movers.push(MoverProcess::new(first_machine + index, &mut self.id_random));
             self.start_mover_later(index, 0);

@@ -35,12 +35,13 @@ async fn feed(mut snapshot: Snapshot, mut calls: Calls<SourceCall>) {
 impl World {
     pub(super) fn begin_attempt(&mut self, index: usize, order: v1::BackupOrder) {
         let (number, cluster) = (order.number, ClusterId::from_slice(&order.cluster_id));
+        let repository_id = order.repository_id.clone();
         let Some((work, cluster)) = Work::of(order, self.id_random.bytes_16()).zip(cluster) else {
             return self.fail(format!("mover {index} does not understand its order {number}"));
         };
         let tuning = self.setup.backups.tuning;
         let Some(running) = self.running_mover(index) else { return };
-        let Some(repository) = running.repository.get().cloned() else {
+        let Some(repository) = running.repositories.find(&repository_id) else {
             return self.attempt_has_ended(index, number, failed("the repository is not open", ""));
         };
         let progress = Rc::new(Progress::default());

@@ -2,10 +2,10 @@
 
 mod attempt;
 mod links;
+pub(super) mod opening;
 mod reading;
 mod serving;
 
-use super::bucket::key_file;
 use super::manager::reply;
 use super::network::ConnId;
 use super::{Event, Machine, Process, World};
@@ -13,15 +13,15 @@ use crate::clock::Clock;
 use crate::faults::{Fault, Kind};
 use crate::queue::{Nanos, SECOND};
 use attempt::Attempt;
+use opening::Configured;
 use quoin_api::v1;
-use quoin_backup::{Bucket, BucketCall, Calls, Error, Repository, Task};
+use quoin_backup::{Bucket, BucketCall, Calls, Task};
 use quoin_cluster_manager::member::{Answer, Reply, Request};
-use quoin_mover::{Lookout, Mover, Output, Profile, Server};
+use quoin_mover::{Lookout, Mover, Output, Profile, Repositories, Server, Tended};
 use quoin_types::random::Random;
 use quoin_types::{InstanceId, Moment, NodeId, mark};
 use reading::{Opener, Reading};
 use serving::{Host, Session};
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -49,8 +49,9 @@ struct Running {
     core: Mover,
     bucket: Bucket,
     calls: Calls<BucketCall>,
-    opening: Option<Task<'static, Result<Repository, Error>>>,
-    repository: Rc<OnceCell<Repository>>,
+    repositories: Repositories,
+    tending: Option<Task<'static, Tended>>,
+    tend_at: Moment,
     attempts: BTreeMap<u64, Attempt>,
     server: Rc<Server<Host>>,
     sessions: BTreeMap<ConnId, Session>,
@@ -93,7 +94,7 @@ impl MoverProcess {
     pub(super) fn is_idle(&self) -> bool {
         self.running
             .as_ref()
-            .is_some_and(|running| running.repository.get().is_some() && running.attempts.is_empty())
+            .is_some_and(|running| running.repositories.is_open(REPOSITORY) && running.attempts.is_empty())
     }
 }
 
@@ -131,15 +132,17 @@ impl World {
             wrap_up_after: self.setup.backups.wrap_up_after,
         };
         let (bucket, calls) = Bucket::new();
-        let (repository, opener) = (Rc::new(OnceCell::new()), Opener::default());
-        let host = Host { repository: repository.clone(), opener: opener.clone() };
+        let repositories = Repositories::default();
+        let opener = Opener::default();
+        let host = Host { repositories: repositories.clone(), opener: opener.clone() };
         let server = Rc::new(Server::new(host, self.mover_moment(index)));
         self.movers[index].running = Some(Running {
             core: Mover::new(profile, [REPOSITORY.to_owned()]),
             bucket,
             calls,
-            opening: None,
-            repository,
+            repositories,
+            tending: None,
+            tend_at: Moment::ZERO,
             attempts: BTreeMap::new(),
             server,
             sessions: BTreeMap::new(),
@@ -199,9 +202,12 @@ impl World {
             sightings: running.lookout.sightings(),
             ..running.core.heartbeat(done_bytes)
         };
-        if running.repository.get().is_none() && running.opening.is_none() {
-            let bucket = running.bucket.clone();
-            running.opening = Some(Task::new(async move { Repository::open(bucket, &key_file()).await }));
+        // The pauses after failures would take most of a run.
+        if running.tending.is_none() && (now >= running.tend_at || !running.repositories.is_open(REPOSITORY))
+        {
+            let repositories = running.repositories.clone();
+            let access = Configured { bucket: running.bucket.clone(), location: 0 };
+            running.tending = Some(Task::new(async move { repositories.tend(REPOSITORY, &access).await }));
         }
         let pause = running.core.next_pause(interval);
         self.call_manager(Process::Mover(index), Request::MoverHeartbeat(request));
@@ -221,9 +227,8 @@ impl World {
             Some(Reply::MoverHeartbeat(reply)) => {
                 running.server.on_orders(reply.restore_orders);
                 for order in running.lookout.on_orders(reply.look_orders, now) {
-                    let repository = running.repository.get().cloned().expect("it has reported it as open");
-                    let repository = repository.listing_once();
-                    running.looks.push(Task::new(async move { quoin_mover::look(&repository, order).await }));
+                    let repositories = running.repositories.clone();
+                    running.looks.push(Task::new(async move { repositories.look(order).await }));
                 }
                 running.core.on_orders(reply.backup_orders, now)
             }
@@ -254,11 +259,11 @@ impl World {
         let now = self.mover_moment(index);
         let Some(running) = self.running_mover(index) else { return };
         running.looks.retain_mut(|look| look.poll().map(|seen| running.lookout.on_seen(seen, now)).is_none());
-        if let Some(opened) = running.opening.as_mut().and_then(Task::poll) {
-            running.core.on_opened(REPOSITORY, opened.as_ref().map(Repository::id).map_err(Error::to_string));
-            running.opening = None;
-            if let Ok(repository) = opened {
-                running.repository.get_or_init(|| repository);
+        if let Some(Tended { news, pause }) = running.tending.as_mut().and_then(Task::poll) {
+            running.tending = None;
+            running.tend_at = now + pause;
+            for (name, opened) in news {
+                running.core.on_opened(&name, opened);
             }
         }
         while let Some(running) = self.running_mover(index) {

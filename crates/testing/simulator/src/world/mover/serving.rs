@@ -8,19 +8,17 @@ use bytes::Bytes;
 use prost::Message as _;
 use quoin_api::v1;
 use quoin_backup::{Repository, Task};
-use quoin_mover::{Grants, Mark, MarkError, Reply, Surroundings};
+use quoin_mover::{Grants, Mark, MarkError, Reply, Repositories, Surroundings};
 use quoin_replication::reader::{Answer, Request, SnapshotRef};
 use quoin_replication::writer::Failure;
 use quoin_types::block::BlockRun;
 use quoin_types::{ClusterId, SnapshotId, VolumeId, mark};
 use quoin_wire::Message;
-use std::cell::OnceCell;
 use std::ops::Range;
-use std::rc::Rc;
 
 /// What the server needs of its process.
 pub(super) struct Host {
-    pub(super) repository: Rc<OnceCell<Repository>>,
+    pub(super) repositories: Repositories,
     pub(super) opener: Opener,
 }
 
@@ -28,7 +26,7 @@ impl Surroundings for Host {
     type Mark = Snapshot;
 
     fn repository(&self, id: &[u8]) -> Option<Repository> {
-        self.repository.get().filter(|repository| repository.id() == id).cloned()
+        self.repositories.find_for_restores(id)
     }
 
     async fn open_mark(
