@@ -2,22 +2,21 @@
 
 use super::RepositoryArgs;
 use super::movers::admit_unconfirmed;
+use super::passes::Passes;
 use crate::cli::Output;
 use crate::command::keys::KeyFlags;
 use crate::command::wait::Progress;
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::units::size::Size;
 use crate::view::words;
 use clap::Args;
-use quoin_backup::{Backup, Description, Error, JobId, Repository, Series};
+use quoin_backup::{Backup, Error, Repository, Series};
 use quoin_cipher::Cipher;
 use quoin_mover::current::{self, Contender, IfDamaged, Undecided};
 use quoin_mover::{Listed, wrappings};
 use quoin_types::WrappedKey;
 
 const LIST_HINT: &str = "`quoin backup list` shows the backups that exist";
-/// How many incomplete backups of a volume are passed over. If an old pack is lost, thousands may be, and each try takes time.
-pub(crate) const PASSES_MAX: usize = 32;
 
 #[derive(Debug, Args)]
 pub(super) struct BackupName {
@@ -101,13 +100,6 @@ pub(super) fn outdated(flag: &str, one: Contender<'_>, successor: Series) -> Fai
         .hint(format!("make that readable, or go back to before the move with {flag} {}", describe(one)))
 }
 
-/// Lets the next choice pass over a backup that lacks objects, and says so.
-pub(super) fn pass_over(all: &mut [Listed], series: Series, id: JobId, why: &str) {
-    eprintln!("warning: {why}; it is passed over");
-    let backups = all.iter_mut().filter(|one| one.series == series).flat_map(|one| &mut one.backups);
-    backups.filter(|one| one.id == id).for_each(|one| one.is_damaged = true);
-}
-
 impl BackupName {
     pub(super) async fn find(&self, output: Output, if_damaged: IfDamaged) -> Result<Found, Failure> {
         let (volume, name) = split(&self.backup)?;
@@ -119,19 +111,18 @@ impl BackupName {
             one.damage.iter().for_each(warn_of);
             admit_unconfirmed(&mut one.backups, &mut one.unconfirmed);
         }
-        let mut passes = passes(name, if_damaged);
+        let mut passes = Passes::for_name(name, if_damaged);
         let (series, backup) = loop {
             let (series, backup) = choose(&listed, volume, name, if_damaged)?;
             let backup = backup.clone();
-            let lacking = match passes > 0 && !backup.is_damaged {
+            let lacking = match passes.may_pass(series, &backup) {
                 // Reading it needs no listing, and verifies everything anyway.
                 true => quoin_backup::lacking(&repository, series, backup.id).await.ok().flatten(),
                 false => None,
             };
             let Some(error) = lacking else { break (series, backup) };
             let why = format!("backup {volume}@{} is incomplete: {error}", backup.about.name);
-            pass_over(&mut listed, series, backup.id, &why);
-            passes -= 1;
+            passes.pass_over(listed.iter_mut(), &[(series, backup.id)], Failure::new(Kind::Damaged, why))?;
         };
         let own = listed.iter().find(|one| one.series == series).expect("it was chosen from these");
         let keys = wrappings(&backup, &own.backups);
@@ -145,11 +136,6 @@ impl BackupName {
             keys,
         })
     }
-}
-
-/// How many incomplete backups may be passed over for the one with this name.
-pub(super) fn passes(name: &str, if_damaged: IfDamaged) -> usize {
-    if name == Description::LATEST && if_damaged == IfDamaged::PassOver { PASSES_MAX } else { 0 }
 }
 
 impl Found {
@@ -183,7 +169,7 @@ impl Found {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use quoin_backup::Volume;
+    use quoin_backup::{Description, JobId, Volume};
     use quoin_types::{ClusterId, VolumeId};
 
     pub(crate) const SERIES: Series = Series { cluster: ClusterId([1; 16]), volume: VolumeId(1) };

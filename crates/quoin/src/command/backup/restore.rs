@@ -1,14 +1,15 @@
 //! `quoin backup restore`.
 
-use super::lookup::{choose, pass_over, passes, split};
+use super::lookup::{choose, split};
 use super::movers;
+use super::passes::Passes;
 use super::restore_all::{self, AllArgs};
 use crate::client::{Client, Cluster};
 use crate::command::volume::create::{SettingFlags, until_ready};
 use crate::command::volume::flatten::until_filled;
 use crate::command::volume::rollback::{RollbackFlags, roll_back};
 use crate::command::wait::{Progress, while_pending};
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::{ArgGroup, Args};
@@ -113,16 +114,13 @@ pub(crate) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
     let (repository, mut listed) =
         movers::restorable(client, args.repository.as_deref(), args.series, Some(volume)).await?;
     let if_damaged = if args.allow_incomplete { IfDamaged::Take } else { IfDamaged::PassOver };
-    let mut passes = passes(name, if_damaged);
+    let mut passes = Passes::for_name(name, if_damaged);
     loop {
         let (series, backup) = choose(&listed, volume, name, if_damaged)?;
-        let Backup { id, is_damaged, .. } = *backup;
-        let failure = match restore(client, args, &repository, series, backup).await {
-            Err(failure) if failure.kind == Kind::Damaged && !is_damaged && passes > 0 => failure,
-            ended => return ended,
-        };
-        pass_over(&mut listed, series, id, &failure.message);
-        passes -= 1;
+        let tried = [(series, backup.id)];
+        let ended = restore(client, args, &repository, series, backup).await;
+        let Err(failure) = ended else { return ended };
+        passes.pass_over(listed.iter_mut(), &tried, failure)?;
     }
 }
 

@@ -4,13 +4,14 @@ use super::groups::first_backup;
 use super::notices::{last_promotion, own_series, summary};
 use super::{Results, followed, standbys};
 use crate::client::{Client, Cluster};
-use crate::command::backup::lookup::{PASSES_MAX, choose, unreadable_series, warn_of};
+use crate::command::backup::lookup::{choose, unreadable_series, warn_of};
+use crate::command::backup::passes::Passes;
 use crate::command::backup::{movers, restore::reference};
 use crate::command::confirm::insist;
 use crate::command::volume::create::SettingFlags;
 use crate::command::volume::lookup;
 use crate::command::wait::{Progress, while_pending};
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
 use crate::view::Report;
 use clap::{ArgGroup, Args};
 use quoin_api::v1;
@@ -191,17 +192,17 @@ async fn create_from_whole(
     plan: &mut Plan<'_>,
 ) -> Result<v1::Volume, Failure> {
     let listed = plan.listed;
-    for _ in 0..PASSES_MAX {
-        let failure = match create(client, args, repository, plan).await {
-            Err(failure) if failure.kind == Kind::Damaged && plan.existing.is_none() => failure,
-            ended => return ended,
-        };
-        let earlier = listed.backups.partition_point(|one| one.id < plan.backup.id);
-        let Some(backup) = newest(&listed.backups[..earlier]) else { return Err(failure) };
-        eprintln!("warning: {}; it is passed over", failure.message);
-        plan.backup = backup;
+    let mut left = listed.clone();
+    // Its group may lack the later ones.
+    left.backups.retain(|one| one.id <= plan.backup.id);
+    let mut passes = Passes::allowed_if(plan.existing.is_none());
+    loop {
+        let ended = create(client, args, repository, plan).await;
+        let Err(failure) = ended else { return ended };
+        passes.pass_over(std::iter::once(&mut left), &[(listed.series, plan.backup.id)], failure.clone())?;
+        let next = newest(&left.backups).map(|one| one.id);
+        plan.backup = listed.backups.iter().find(|one| Some(one.id) == next).ok_or(failure)?;
     }
-    create(client, args, repository, plan).await
 }
 
 async fn create(

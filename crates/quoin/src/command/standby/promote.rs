@@ -5,7 +5,7 @@ use super::list::{age, name_of};
 use super::notices::last_promotion;
 use super::{Results, followed, manifests, origin, replaced, standbys};
 use crate::client::{Client, Cluster};
-use crate::command::backup::lookup::PASSES_MAX;
+use crate::command::backup::passes::Passes;
 use crate::command::backup::{movers, restore::reference};
 use crate::command::confirm::insist;
 use crate::command::volume::lookup;
@@ -14,8 +14,8 @@ use crate::failure::{Failure, Kind};
 use crate::view::{Report, words};
 use clap::{ArgGroup, Args};
 use quoin_api::v1::{self, StandbyStatus};
-use quoin_backup::Backup;
-use quoin_mover::{Listed, head_of, is_rival, newest, newest_together, predates};
+use quoin_backup::{Backup, JobId, Series};
+use quoin_mover::{Listed, is_rival, newest, newest_together, predates};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,6 +63,8 @@ type Listings = BTreeMap<String, Result<Vec<Listed>, String>>;
 struct Choice<'a> {
     status: &'a StandbyStatus,
     point: v1::StandbyPoint,
+    /// That backup, if it was chosen from the listing.
+    listed_as: Option<(Series, JobId)>,
     /// Why it does without the repository.
     offline: Option<String>,
 }
@@ -259,7 +261,7 @@ fn choose<'a>(
             is_final: about.is_final,
             ..Default::default()
         };
-        Ok(Choice { status, point, offline: None })
+        Ok(Choice { status, point, listed_as: Some((listed.series, backup.id)), offline: None })
     };
     members.iter().zip(found).zip(backups).map(choice).collect()
 }
@@ -267,7 +269,9 @@ fn choose<'a>(
 fn offline(status: &StandbyStatus, why: String, force: bool) -> Result<Choice<'_>, Failure> {
     let message = format!("cannot find the newest backup of {}: {why}", status.volume);
     match &status.fallback {
-        Some(point) if force => Ok(Choice { status, point: point.clone(), offline: Some(why) }),
+        Some(point) if force => {
+            Ok(Choice { status, point: point.clone(), listed_as: None, offline: Some(why) })
+        }
         Some(point) => Err(Failure::unavailable(message).hint(format!(
             "--force uses backup {}, which is {} old",
             name_of(point),
@@ -280,7 +284,7 @@ fn offline(status: &StandbyStatus, why: String, force: bool) -> Result<Choice<'_
 }
 
 fn warning(choice: &Choice<'_>) -> Option<String> {
-    let Choice { status, point, offline } = choice;
+    let Choice { status, point, offline, .. } = choice;
     let (name, backup) = (&status.volume, name_of(point));
     let age = age(status.behind_ms.saturating_add(choice.setback_ms()));
     let mut why = offline.clone()?;
@@ -301,19 +305,16 @@ async fn promote_to_whole(
 ) -> Result<(), Failure> {
     let members = Vec::from_iter(unit.iter().map(|choice| choice.status));
     let title = format!("promoting {}", names(members.iter().copied()));
-    let mut passes = if args.force { PASSES_MAX } else { 0 };
+    let mut passes = Passes::allowed_if(args.force);
     loop {
         let promoting = promote(client, unit, args.force);
         let failure = match Progress::spinner(client.output).during(title.clone(), promoting).await {
             Err(failure) if failure.kind == Kind::Damaged => failure,
             ended => return ended,
         };
-        if passes == 0 {
-            return Err(failure.hint(INCOMPLETE_HINT));
-        }
-        passes -= 1;
-        eprintln!("warning: {}; it is passed over", failure.message);
-        unit.iter().for_each(|choice| pass_over(listings, choice));
+        let tried = Vec::from_iter(unit.iter().filter_map(|choice| choice.listed_as));
+        let all = listings.values_mut().flatten().flatten();
+        passes.pass_over(all, &tried, failure.hint(INCOMPLETE_HINT))?;
         *unit = choose(&members, listings, args.force)?;
         let warnings: String = unit.iter().filter_map(warning).collect();
         if !warnings.is_empty() && !args.yes {
@@ -322,18 +323,8 @@ async fn promote_to_whole(
     }
 }
 
-/// Keeps a backup from being chosen again.
-fn pass_over(listings: &mut Listings, Choice { status, point, .. }: &Choice<'_>) {
-    let Some(Ok(all)) = listings.get_mut(&origin(status).repository) else { return };
-    let id = point.backup.as_ref().and_then(|backup| backup.id.clone());
-    let own = all.iter_mut().filter(|one| Some(one.series) == followed(status));
-    for backup in own.flat_map(|one| &mut one.backups) {
-        backup.is_damaged |= Some(head_of(backup.id)) == id;
-    }
-}
-
 async fn promote(client: &Client, unit: &[Choice<'_>], force: bool) -> Result<(), Failure> {
-    let choice = |Choice { status, point, offline }: &Choice<'_>| v1::PromotionChoice {
+    let choice = |Choice { status, point, offline, .. }: &Choice<'_>| v1::PromotionChoice {
         volume: status.volume.clone(),
         backup: point.backup.clone(),
         is_offline: offline.is_some(),
@@ -353,7 +344,7 @@ async fn promote(client: &Client, unit: &[Choice<'_>], force: bool) -> Result<()
     Ok(())
 }
 
-fn note(results: &mut Results, Choice { status, point, offline }: &Choice<'_>) {
+fn note(results: &mut Results, Choice { status, point, offline, .. }: &Choice<'_>) {
     let (name, backup, created) = (&status.volume, name_of(point), words::time(point.created_unix_ms));
     let age_ms = quoin_os::clock::unix_ms().saturating_sub(point.created_unix_ms);
     let about = match offline {

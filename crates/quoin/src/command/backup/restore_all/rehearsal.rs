@@ -4,10 +4,10 @@
 use super::plan::{self, Choice, Step};
 use super::{AT_ONCE, request};
 use crate::client::Client;
-use crate::command::backup::lookup::{PASSES_MAX, pass_over};
+use crate::command::backup::passes::Passes;
 use crate::command::backup::restore::{RestoreArgs, rehearse};
 use crate::command::wait::Progress;
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
 use crate::units::size::Size;
 use futures_util::{StreamExt, stream};
 use quoin_api::v1::{RestorePlan, Volume};
@@ -39,7 +39,8 @@ pub(super) async fn run(
     volumes: &[Volume],
 ) -> Result<Rehearsed, Failure> {
     let mut rehearsed = Rehearsed::default();
-    for pass in 0..=PASSES_MAX {
+    let mut passes = Passes::allowed_if(true);
+    loop {
         let tried: Vec<_> = {
             let mut choices = plan::make(listed, volumes, &args.which)?.choices;
             choices.retain(|choice| rehearsed.of(choice).is_none());
@@ -50,10 +51,8 @@ pub(super) async fn run(
         let mut is_settled = true;
         for (series, id, tried) in tried.into_iter().flatten() {
             if let Err(failure) = &tried
-                && failure.kind == Kind::Damaged
-                && pass < PASSES_MAX
+                && passes.pass_over(listed.iter_mut(), &[(series, id)], failure.clone()).is_ok()
             {
-                pass_over(listed, series, id, &failure.message);
                 is_settled = false;
             }
             rehearsed.0.insert((series, id), tried);
