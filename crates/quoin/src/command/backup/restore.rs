@@ -162,15 +162,18 @@ pub(crate) fn reference(repository: String, series: Series, volume: &str, backup
     }
 }
 
-/// Restores a backup to a new volume, and returns as soon as that can be used.
+/// Restores a backup to a new volume, and returns as soon as that can be used. `is_complete`: [`rehearse`] has just
+/// found all its objects, so they are not listed again.
 pub(super) async fn create(
     client: &Client,
     args: &RestoreArgs,
     wanted: v1::CreateVolumeRequest,
     backup: v1::BackupRef,
+    is_complete: bool,
 ) -> Result<v1::Volume, Failure> {
     let name = wanted.name.clone();
-    let request = args.restoring(wanted, backup);
+    let mut request = args.restoring(wanted, backup);
+    request.risks.get_or_insert_default().incomplete |= is_complete;
     while_pending(async || client.ask(Cluster::restore_volume, request.clone()).await).await?;
     until_created(client, &name).await
 }
@@ -231,7 +234,7 @@ async fn to_new_volume(
     name: &str,
     title: &str,
 ) -> Result<Report, Failure> {
-    let creating = create(client, args, args.request(client, name).await?, backup);
+    let creating = create(client, args, args.request(client, name).await?, backup, false);
     let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), creating).await?;
     if args.wait {
         volume = until_filled(client, &volume, true).await?;

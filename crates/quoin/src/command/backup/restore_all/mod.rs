@@ -118,7 +118,8 @@ async fn carry_out(
         // Whatever has failed in the rehearsal is tried all the same, because the cause may have passed.
         Step::Restore(backup) => {
             let (wanted, backup) = request(client, args, repository, choice, backup).await?;
-            create(client, args, wanted, backup).await.map(Some)
+            let is_complete = matches!(rehearsed.of(choice), Some(Ok(Some(_))));
+            create(client, args, wanted, backup, is_complete).await.map(Some)
         }
     }
 }
