@@ -23,11 +23,7 @@ impl Repository {
         }
         let mut all = Vec::new();
         for (series, job) in highest {
-            let head = match self.head_of(series, job).await {
-                // It was collected since the listing.
-                Err(Error::Missing { .. }) => self.head(series).await,
-                head => head.map(|head| Some((job, head))),
-            };
+            let head = self.listed_head(series, job).await;
             if let Ok(Some((_, head))) = self.confine(head).await? {
                 all.push(keep(series, head));
             }

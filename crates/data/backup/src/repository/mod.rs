@@ -5,7 +5,7 @@ mod setup;
 
 pub use key_files::KeyState;
 
-use crate::bucket::{Action, Bucket, Cause};
+use crate::bucket::{Action, Bucket, Cause, Listed};
 use crate::error::{Error, unless_lost};
 use crate::format::Kind;
 use crate::format::head::{BACKUPS_MAX, Backup, Head};
@@ -16,7 +16,7 @@ use crate::format::seal::{HEADER_BYTES, OVERHEAD_BYTES, Opener, Sealer};
 use crate::format::usage::Usage;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -66,6 +66,13 @@ pub struct Listing {
     pub damage: Option<Error>,
 }
 
+/// What a listing of all series has shown of one.
+#[derive(Default)]
+struct Seen {
+    manifests: BTreeSet<JobId>,
+    highest_head: Option<JobId>,
+}
+
 impl Repository {
     fn new(bucket: Bucket, key: Key, file: [u8; 16], copies: [(String, Bytes); 2]) -> Self {
         let hasher = key.hasher();
@@ -98,12 +105,24 @@ impl Repository {
     /// # Errors
     /// The store fails.
     pub async fn series(&self) -> Result<BTreeSet<Series>, Error> {
-        let [heads, manifests] = [Kind::Head, Kind::Manifest].map(|kind| self.bucket.list(kind.folder()));
+        Ok(self.overview().await?.into_keys().collect())
+    }
+
+    async fn overview(&self) -> Result<BTreeMap<Series, Seen>, Error> {
+        let parse = |found: &Listed| names::parse::<JobId>(&found.name);
+        // In this order, a job that ends meanwhile does not look as if its head were lost.
+        let manifests = self.bucket.list(Kind::Manifest.folder()).await?;
         // One folder that cannot be read fails the listing of a directory. Every backup has a manifest, so none is missed.
-        let heads = self.confine(heads.await).await?.unwrap_or_default();
-        let manifests = manifests.await?;
-        let all = heads.iter().chain(&manifests);
-        Ok(all.filter_map(|found| Some(names::parse::<JobId>(&found.name)?.0)).collect())
+        let heads = self.confine(self.bucket.list(Kind::Head.folder()).await).await?.unwrap_or_default();
+        let mut all = BTreeMap::<Series, Seen>::new();
+        for (series, job) in manifests.iter().filter_map(parse) {
+            all.entry(series).or_default().manifests.insert(job);
+        }
+        for (series, job) in heads.iter().filter_map(parse) {
+            let seen = all.entry(series).or_default();
+            seen.highest_head = seen.highest_head.max(Some(job));
+        }
+        Ok(all)
     }
 
     /// Tells the trouble of one object or folder, which stays in the inner result, from that of the whole store.
@@ -129,6 +148,19 @@ impl Repository {
         self.chosen_head(series, |heads| Ok(heads.last().copied())).await
     }
 
+    /// The same, if a listing has just shown that job.
+    pub(crate) async fn listed_head(
+        &self,
+        series: Series,
+        job: JobId,
+    ) -> Result<Option<(JobId, Head)>, Error> {
+        match self.head_of(series, job).await {
+            // It was collected since the listing.
+            Err(Error::Missing { .. }) => self.head(series).await,
+            head => head.map(|head| Some((job, head))),
+        }
+    }
+
     /// Lists the heads, and reads the one that `choose` picks.
     pub(crate) async fn chosen_head(
         &self,
@@ -151,9 +183,18 @@ impl Repository {
     /// # Errors
     /// The store fails as a whole.
     pub async fn backups(&self, series: Series) -> Result<Listing, Error> {
-        // In this order, a job that ends meanwhile does not look as if its head were lost.
-        let manifests = self.confine(self.jobs(series, Kind::Manifest).await).await?;
-        let head = self.confine(self.head(series).await).await?;
+        self.backups_from(series, Seen::default()).await
+    }
+
+    async fn backups_from(&self, series: Series, seen: Seen) -> Result<Listing, Error> {
+        let (manifests, head) = match seen.highest_head {
+            Some(job) if !seen.manifests.is_empty() => {
+                (Ok(seen.manifests), self.listed_head(series, job).await)
+            }
+            // Only its own folders tell what is absent from what is refused. The order is that of the overview.
+            _ => (self.confine(self.jobs(series, Kind::Manifest).await).await?, self.head(series).await),
+        };
+        let head = self.confine(head).await?;
         let unlisted = manifests.as_ref().err().cloned();
         let mut manifests = manifests.unwrap_or_default();
         if let Ok(Some((highest, _))) = &head {
@@ -211,11 +252,12 @@ impl Repository {
         volume: Option<&str>,
     ) -> Result<Vec<(Series, Listing)>, Error> {
         let series = match series {
-            Some(series) => [series].into(),
-            None => self.series().await?,
+            Some(series) => BTreeMap::from([(series, Seen::default())]),
+            None => self.overview().await?,
         };
-        let read = stream::iter(series)
-            .map(async |series| self.backups(series).await.map(|listing| (series, listing)));
+        let read = stream::iter(series).map(async |(series, seen): (Series, Seen)| {
+            self.backups_from(series, seen).await.map(|listing| (series, listing))
+        });
         let is_wanted = |listing: &Listing| {
             let has_name = |name| {
                 listing

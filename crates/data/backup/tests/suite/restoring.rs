@@ -9,6 +9,15 @@ fn listings(rig: &mut Rig) -> Result<Vec<(Series, Listing)>, Error> {
 }
 
 #[test]
+fn listing_all_series_takes_no_listing_for_each() {
+    let (mut rig, [(old, _), (new, _)]) = two();
+    assert_eq!(listings(&mut rig).unwrap()[0].1.backups, [old, new]);
+    let calls = rig.log.iter().filter(|call| call.action == Action::List);
+    let folders = Vec::from_iter(calls.map(|call| call.name.as_str()));
+    assert_eq!(folders, ["manifests", "manifests", "heads", "heads"]);
+}
+
+#[test]
 fn b4_a_backup_is_pinned_although_its_head_is_damaged_unless_it_was_collected() {
     let (mut rig, [(old, _), (new, _)]) = two();
     rig.keep_only(&[&new]).unwrap();
@@ -47,12 +56,15 @@ fn b4_behind_a_head_that_only_others_can_read_no_backup_but_its_own_is_pinned() 
 fn an_unreadable_series_is_reported_with_what_is_left_of_it_but_an_unreadable_store_fails() {
     let (mut rig, [(old, _), (new, _)]) = two();
     let both = [old, new];
-    for refused in [(Action::Read, "heads/"), (Action::List, "heads"), (Action::List, "manifests/")] {
+    for refused in [(Action::Read, "heads/"), (Action::List, "heads")] {
         rig.refused = Some(refused);
         let (_, listing) = listings(&mut rig).unwrap().remove(0);
         assert_eq!(listing.backups, both, "{refused:?}");
         assert!(matches!(listing.damage, Some(Error::Bucket { .. })), "{refused:?}");
     }
+    rig.refused = Some((Action::List, "manifests/"));
+    let listing = rig.run(async |repository| repository.backups(SERIES).await).unwrap();
+    assert!(listing.backups == both && matches!(listing.damage, Some(Error::Bucket { .. })));
     rig.refused = Some((Action::Read, ""));
     assert!(listings(&mut rig).is_err());
 
