@@ -27,7 +27,11 @@ pub(super) async fn adopt(
     if manifests.len() > MANIFESTS_MAX {
         return Err(too_many());
     }
-    let orphans = repository.completed_by(order.series, &manifests).await?;
+    let (orphans, unread) = repository.completed_by(order.series, &manifests).await?;
+    // A refused manifest may be that of a sound backup.
+    if let Some(error) = unread.filter(|error| !error.is_damage()) {
+        return Err(error);
+    }
     if orphans.is_empty() {
         return Ok(());
     }

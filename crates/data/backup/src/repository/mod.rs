@@ -6,7 +6,7 @@ mod setup;
 pub use key_files::KeyState;
 
 use crate::bucket::{Action, Bucket, Cause, Listed};
-use crate::error::{Error, unless_lost};
+use crate::error::Error;
 use crate::format::Kind;
 use crate::format::head::{BACKUPS_MAX, Backup, Head};
 use crate::format::keys::{Hash, Hasher, Key};
@@ -200,7 +200,7 @@ impl Repository {
         if let Ok(Some((highest, _))) = &head {
             manifests.retain(|manifest| manifest.number > highest.number);
         }
-        let (found, unread) = self.readable(series, &manifests).await?;
+        let (found, unread) = self.completed_by(series, &manifests).await?;
         let trouble = unlisted.or(unread);
         let damage = match head {
             Ok(Some((_, head))) => {
@@ -215,9 +215,9 @@ impl Repository {
         Ok(Listing { backups: found, unconfirmed: Vec::new(), damage })
     }
 
-    /// Like [`Self::completed_by`], but it also passes over manifests that the store refuses. It names the newest of
-    /// those, or else the newest damaged one.
-    async fn readable(
+    /// The backups in these manifests, or in the newest of them if there are far too many. It passes over those that
+    /// cannot be read, and names the newest one that the store refuses, or else the newest damaged one.
+    pub(crate) async fn completed_by(
         &self,
         series: Series,
         manifests: &BTreeSet<JobId>,
@@ -271,20 +271,6 @@ impl Repository {
         let wanted =
             read.buffered(SERIES_AT_ONCE).try_filter(|(_, listing)| std::future::ready(is_wanted(listing)));
         wanted.try_collect().await
-    }
-
-    /// The backups in these manifests, or in the newest of them if there are far too many. Damaged ones are left out.
-    pub(crate) async fn completed_by(
-        &self,
-        series: Series,
-        manifests: &BTreeSet<JobId>,
-    ) -> Result<Vec<Backup>, Error> {
-        let mut backups = Vec::new();
-        for job in manifests.iter().skip(manifests.len().saturating_sub(MANIFESTS_MAX)) {
-            backups
-                .extend(unless_lost(self.manifest(series, *job).await)?.and_then(|manifest| manifest.backup));
-        }
-        Ok(backups)
     }
 
     pub(crate) async fn jobs(&self, series: Series, kind: Kind) -> Result<BTreeSet<JobId>, Error> {
