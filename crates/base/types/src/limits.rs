@@ -44,6 +44,8 @@ pub const RESERVED_SNAPSHOTS: usize = 16;
 pub const LAYERS_MAX: usize = 2048;
 /// The most copies whose sizes a storage node reports in one heartbeat.
 pub const COPY_SIZES_MAX: usize = 64;
+/// The most backups of groups that a mover reports of one series: enough for a run every minute, and a look every hour.
+pub const GROUPED_MAX: usize = 64;
 
 /// The most copies of a segment.
 pub const REPLICAS_MAX: usize = 7;

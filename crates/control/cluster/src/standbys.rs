@@ -15,8 +15,6 @@ use std::collections::BTreeSet;
 pub const STANDBYS_MAX: usize = 4096;
 /// Among the settings that a backup records: how often a policy backs its volume up to that repository.
 pub const EVERY_SECONDS_KEY: &str = "backup_every_seconds";
-/// The most backups of groups that count in what a mover has seen of a series.
-pub const GROUPED_MAX: usize = 64;
 /// How many sets of notices a volume remembers as dismissed. Each of its repositories has one at a time.
 const DISMISSED_MAX: usize = 16;
 

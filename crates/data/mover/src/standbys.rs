@@ -3,13 +3,12 @@
 use crate::pins::{head_of, id_of, series_of};
 use quoin_api::v1;
 use quoin_backup::{Backup, Error, JobId, KeyState, Notice, NoticeId, Repository, Series};
+use quoin_types::limits::GROUPED_MAX;
 use quoin_types::{ClusterId, VolumeId, hex};
 use std::collections::BTreeSet;
 
 /// For how many runs of a group its standbys wait for a volume that has no backup of them.
 const RUNS_AWAITED: usize = 2;
-/// Enough for a run every minute, and a look every hour.
-const GROUPED_MAX: usize = 64;
 /// The most keys that a sighting names.
 const LINGERING_MAX: usize = 16;
 

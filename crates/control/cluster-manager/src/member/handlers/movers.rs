@@ -10,9 +10,10 @@ use quoin_api::v1;
 use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::AttemptResult;
-use quoin_cluster::standbys::{GROUPED_MAX, STANDBYS_MAX};
+use quoin_cluster::standbys::STANDBYS_MAX;
 use quoin_cluster::{ClusterTime, RefusalKind, rules};
 use quoin_types::identity::Role;
+use quoin_types::limits::GROUPED_MAX;
 use quoin_types::{ClusterId, SnapshotId, VolumeId};
 use std::time::Duration;
 
