@@ -57,7 +57,7 @@ pub enum Error {
         by: JobId,
     },
     /// B1: the listing has neither the last accepted head nor a higher one.
-    #[error("the repository lacks the head of job {}, and has no later one", accepted.number)]
+    #[error("the series' latest list of backups is missing from heads/ (job {} wrote it)", accepted.number)]
     HeadLost {
         /// That head.
         accepted: JobId,
