@@ -1,9 +1,10 @@
-//! The shell of a mover: its repositories, heartbeats, ports, a thread for each job and one for restores. It
+//! The shell of a mover: its repositories, heartbeats, ports, a thread for each job and some for restores. It
 //! decides nothing; `quoin_mover` and the managers do.
 
 mod attempt;
 mod driver;
 mod metrics;
+mod pool;
 mod repositories;
 mod restores;
 mod service;
@@ -11,10 +12,10 @@ mod service;
 use driver::Driver;
 use metrics::Metrics;
 use quoin_backup_shell::Settings;
+use quoin_mover::Repositories;
 use quoin_rpc::membership::{JoinError, Membership, Past};
 use quoin_rpc::{Managers, connections};
 use quoin_types::identity::{Principal, Role};
-use repositories::Repositories;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -125,7 +126,7 @@ async fn run_mover(config: Config, stop: CancellationToken) -> Result<(), RunErr
     tokio::select! {
         served = admin => served.map_err(RunError::Admin),
         served = service::serve(incoming, security.clone(), repositories.clone(), events.clone()) => Ok(served?),
-        never = repositories.keep_open(&config, &events) => match never {},
+        never = repositories::keep_open(&repositories, &config, &events) => match never {},
         ended = driver.run(received, accepted, &stop) => ended.map_err(RunError::Thread),
     }
 }
