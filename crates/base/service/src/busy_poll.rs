@@ -215,11 +215,6 @@ impl BusyPoll {
         self.pace.get().is_calm()
     }
 
-    /// Whether the thread would poll if only reads were unanswered.
-    pub fn polls_for_reads(&self) -> bool {
-        Pace { awaited: Awaited::Reads, ..self.pace.get() }.polling_pays()
-    }
-
     /// For what share of the last seconds the thread has worked. Polling does not count.
     pub fn busy_percent(&self) -> u32 {
         self.busy.borrow().percent(clock::now())

@@ -42,7 +42,7 @@ use quoin_rpc::Managers;
 use quoin_rpc::membership::Past;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_service::shutdown::Replacement;
-use quoin_transport::{Loans, Senders};
+use quoin_transport::{Loans, Senders, seldom};
 use quoin_types::InstanceId;
 use quoin_types::identity::{Principal, Role};
 use shards::Shards;
@@ -126,7 +126,9 @@ pub fn run(
     inherited: Vec<OwnedFd>,
     shutdown: CancellationToken,
 ) -> Pin<Box<dyn Future<Output = Result<(), RunError>>>> {
-    Box::pin(async { LocalSet::new().run_until(run_local(config, inherited, shutdown)).await })
+    // The set polls this future whenever any of its tasks is woken.
+    let main = seldom(Box::pin(run_local(config, inherited, shutdown)));
+    Box::pin(async { LocalSet::new().run_until(main).await })
 }
 
 /// Reads the certificates or keys for TLS, if it is on, to see whether a gateway could start with them.

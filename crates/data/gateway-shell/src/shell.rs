@@ -57,6 +57,8 @@ pub(super) struct Shell {
     pub(super) clients: Clients,
     pub(super) freezers: Freezers,
     pub(super) unsent: Unsent,
+    /// Empty between events. It is kept for its memory.
+    outputs: Cell<Vec<Output>>,
     pub(super) iscsi: iscsi::Targets,
     pub(super) accounts: Rc<account::Accounts>,
     /// The connections to storage nodes. Large writes are received in their shared memory, so that nodes on this
@@ -122,6 +124,7 @@ impl Shell {
             clients: Clients::default(),
             freezers: Freezers::default(),
             unsent: Unsent::default(),
+            outputs: Cell::default(),
             iscsi: iscsi::Targets::new(rules),
             accounts: account::Accounts::new(&config.limits),
             routes: Routes {
@@ -164,7 +167,8 @@ impl Shell {
 
     /// Passes an event to the core, or lets time pass, and carries out the result.
     pub(super) fn handle<T>(self: &Rc<Self>, event: impl FnOnce(&mut Core, Moment) -> T) -> T {
-        let (result, outputs) = {
+        let mut outputs = self.outputs.take();
+        let result = {
             let mut core = self.core.borrow_mut();
             let was_busy = core.is_busy();
             let result = event(&mut core, clock::now());
@@ -177,13 +181,15 @@ impl Shell {
                 // There may be news for the managers, and no tick will come soon.
                 self.may_have_news.notify_one();
             }
-            (result, core.outputs())
+            core.outputs_into(&mut outputs);
+            result
         };
-        self.carry_out(outputs);
+        self.carry_out(outputs.drain(..));
+        self.outputs.set(outputs);
         result
     }
 
-    fn carry_out(self: &Rc<Self>, outputs: Vec<Output>) {
+    fn carry_out(self: &Rc<Self>, outputs: impl Iterator<Item = Output>) {
         for output in outputs {
             match output {
                 Output::Send(id, message) => {

@@ -8,7 +8,7 @@ use quoin_service::busy_poll::Load;
 use quoin_service::listener::{Listener, admitted};
 use quoin_service::refusals;
 use quoin_storage_node::node::Node;
-use quoin_transport::{Inbox, Outbox, ReadError, SocketFile, Stream};
+use quoin_transport::{Inbox, Outbox, ReadError, SocketFile, Stream, seldom};
 use quoin_types::SessionId;
 use quoin_wire::{Hello, Message};
 use std::io;
@@ -109,13 +109,18 @@ async fn serve(shell: &Shell, socket: Socket, permit: &Permit) -> Result<(), Rea
         Ok(())
     });
     tracing::debug!(session = %id, speaker = ?hello.speaker, "a session begins");
+    let ended = async {
+        tokio::select! {
+            error = quoin_transport::until_shut_out(security, &stream) => Err(error),
+            () = closed.cancelled() => Ok(()),
+            () = shell.stopping.cancelled() => Ok(()),
+            result = outbox.run() => result,
+        }
+    };
     let result = tokio::select! {
         // This comes first, so that nothing more is taken from somebody who is shut out.
         biased;
-        error = quoin_transport::until_shut_out(security, &stream) => Err(error.into()),
-        () = closed.cancelled() => Ok(()),
-        () = shell.stopping.cancelled() => Ok(()),
-        result = outbox.run() => result.map_err(ReadError::from),
+        result = seldom(ended) => result.map_err(ReadError::from),
         result = receive(shell, id, &stream, &mut inbox, &outbox) => result,
     };
     shell.sessions.borrow_mut().remove(&id);

@@ -34,7 +34,7 @@ use quoin_service::shutdown::Replacement;
 use quoin_storage_node::agent::Agent;
 use quoin_storage_node::node::{Fatal, Node, Output, PullId};
 use quoin_store::SyncJob;
-use quoin_transport::{Loans, Outbox, Routes, SharedMemory, SocketFile};
+use quoin_transport::{Loans, Outbox, Routes, SharedMemory, SocketFile, seldom};
 use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{Moment, ReplicaId, SessionId};
 use std::cell::{Cell, RefCell};
@@ -201,11 +201,11 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     tokio::task::spawn_local(async move { polling.busy_poll.run().await });
     shell.event(|_, _| Ok(()));
     let has_clients = || !shell.sessions.borrow().is_empty();
-    let mut end = pin!(replacement.until_end(&asked_to_stop, config.shutdown_wait, has_clients));
+    let end = replacement.until_end(&asked_to_stop, config.shutdown_wait, has_clients);
+    let mut end = pin!(seldom(shell.shutdown.run_until_cancelled(end)));
     loop {
         tokio::select! {
-            () = &mut end => break,
-            () = shell.shutdown.cancelled() => break,
+            _ = &mut end => break,
             Some(done) = done.recv() => shell.done(done),
         }
     }

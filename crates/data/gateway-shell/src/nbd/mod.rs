@@ -21,7 +21,7 @@ use quoin_gateway::shards::Shard;
 use quoin_nbd::{ContextKind, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
 use quoin_replication::writer::Failure;
 use quoin_service::admission::Permit;
-use quoin_transport::{Outbox, Queue};
+use quoin_transport::{Outbox, Queue, seldom};
 use quoin_types::Moment;
 use slab::Slab;
 use std::cell::RefCell;
@@ -130,7 +130,7 @@ pub(super) async fn serve(
         tokio::select! {
             // No request is taken once the rules have changed.
             biased;
-            () = pass.revoked(needed) => return Err(Ended::Revoked),
+            () = seldom(pass.revoked(needed)) => return Err(Ended::Revoked),
             served = serve_session(&shell, &socket, arriving, chosen, input) => served?,
         }
         end(&socket).await;
@@ -167,6 +167,6 @@ async fn serve_session(
     let mut session = Session::new(shell, socket, &client, transmission, &answers);
     tokio::select! {
         result = session.run(&mut input) => result,
-        ended = client.ended() => Err(ended),
+        ended = seldom(client.ended()) => Err(ended),
     }
 }

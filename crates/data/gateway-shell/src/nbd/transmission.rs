@@ -8,7 +8,9 @@ use bytes::BytesMut;
 use quoin_gateway::nbd;
 use quoin_nbd::{ProtocolError, Received, Transmission};
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
+use quoin_transport::seldom;
 use std::io;
+use std::pin::pin;
 
 /// The transmission phase of one client.
 pub(super) struct Session<'a> {
@@ -36,6 +38,7 @@ impl<'a> Session<'a> {
 
     pub(super) async fn run(&mut self, input: &mut BytesMut) -> Result<(), Ended> {
         let (shell, client) = (self.shell, self.client);
+        let mut shutdown = pin!(seldom(shell.shutdown.cancelled()));
         loop {
             let leaving = self.take_requests(input)?;
             if leaving || shell.shutdown.is_cancelled() {
@@ -44,7 +47,7 @@ impl<'a> Session<'a> {
             tokio::select! {
                 // The client may only have ended its writing side, and still wait for answers.
                 has_more = self.receive(input) => if !has_more? { return client.leave().await },
-                () = shell.shutdown.cancelled() => {}
+                () = &mut shutdown => {}
             }
         }
     }
