@@ -162,18 +162,15 @@ pub(crate) fn reference(repository: String, series: Series, volume: &str, backup
     }
 }
 
-/// Restores a backup to a new volume, and returns as soon as that can be used. `is_complete`: [`rehearse`] has just
-/// found all its objects, so they are not listed again.
+/// Restores a backup to a new volume, and returns as soon as that can be used.
 pub(super) async fn create(
     client: &Client,
     args: &RestoreArgs,
     wanted: v1::CreateVolumeRequest,
     backup: v1::BackupRef,
-    is_complete: bool,
 ) -> Result<v1::Volume, Failure> {
     let name = wanted.name.clone();
-    let mut request = args.restoring(wanted, backup);
-    request.risks.get_or_insert_default().incomplete |= is_complete;
+    let request = args.restoring(wanted, backup);
     while_pending(async || client.ask(Cluster::restore_volume, request.clone()).await).await?;
     until_created(client, &name).await
 }
@@ -234,7 +231,7 @@ async fn to_new_volume(
     name: &str,
     title: &str,
 ) -> Result<Report, Failure> {
-    let creating = create(client, args, args.request(client, name).await?, backup, false);
+    let creating = create(client, args, args.request(client, name).await?, backup);
     let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), creating).await?;
     if args.wait {
         volume = until_filled(client, &volume, true).await?;

@@ -116,10 +116,10 @@ async fn carry_out(
         Step::Keep(_) => until_created(client, name).await.map(Some),
         Step::Restore(_) if args.rollback.dry_run => rehearsed.of(choice).cloned().transpose().map(|_| None),
         // Whatever has failed in the rehearsal is tried all the same, because the cause may have passed.
+        // The objects are looked for again, because no pin has kept them since.
         Step::Restore(backup) => {
             let (wanted, backup) = request(client, args, repository, choice, backup).await?;
-            let is_complete = matches!(rehearsed.of(choice), Some(Ok(Some(_))));
-            create(client, args, wanted, backup, is_complete).await.map(Some)
+            create(client, args, wanted, backup).await.map(Some)
         }
     }
 }
