@@ -21,6 +21,8 @@ use tonic::{Code, Response, Status, Streaming};
 
 /// See [`Managers::call`].
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(500);
+/// As the delay before the next manager is asked: only when the previous one has failed.
+const AFTER_FAILURE: Duration = Duration::MAX;
 /// The longest reply that is accepted. `quoin status` has the longest: about 0.4 KiB for each volume of three copies,
 /// and 0.1 KiB for each further copy of a segment.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
@@ -63,10 +65,10 @@ struct Inner {
     current: Preferred,
     /// The manager that gets the heartbeats: the leader, once one was answered.
     heartbeats: Preferred,
-    /// The last manager that did not answer a heartbeat in time, and how many more heartbeats avoid it even if it
-    /// leads: it may be unreachable from here alone.
+    /// The last manager that did not answer a heartbeat in time, and how many more heartbeats avoid it. They do so even
+    /// if it leads, because this process may be the only one that cannot reach it.
     shunned: Mutex<(String, usize)>,
-    /// Whether the log says that the managers do not accept this process.
+    /// Whether the managers' refusal of this process has been logged.
     is_refused: AtomicBool,
 }
 
@@ -112,20 +114,25 @@ impl Managers {
         &self.inner.configured
     }
 
-    /// The identity with which they are called. There is none until somebody sets one.
+    /// This client's identity. It has none until one is set.
     pub fn security(&self) -> &Security {
         &self.inner.peers.security
     }
 
     /// Tries `call` on each manager, at most once, until one is available. `call` makes one request, which is
     /// carried out at most once.
-    pub async fn cluster<T, F>(&self, mut call: F) -> Result<T, Status>
+    pub async fn cluster<T, F>(&self, call: F) -> Result<T, Status>
     where
-        F: AsyncFnMut(Attempt) -> Result<T, Status>,
+        F: AsyncFn(Attempt) -> Result<T, Status>,
     {
         let id = RequestId::new(self.delegation.clone())?;
-        self.each(&self.inner.current, |peer| &peer.calls, async |_, link| call(attempt(link, &id)).await)
-            .await
+        self.fail_over(
+            &self.inner.current,
+            |peer| &peer.calls,
+            AFTER_FAILURE,
+            |_, link| call(attempt(link, &id)),
+        )
+        .await
     }
 
     /// Like [`Managers::cluster`], for servers: the future can be sent to another thread. If a manager is slow to answer,
@@ -205,33 +212,13 @@ impl Managers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (id, mut refusal) = (RequestId::new(self.delegation.clone())?, None);
-        let Inner { peers, current, .. } = &*self.inner;
-        let (mut unasked, mut attempts) = (peers.starting_at(current).into_iter(), FuturesUnordered::new());
-        loop {
-            if let Some(peer) = unasked.next() {
-                let link = peers.link(&peer.calls);
-                let answer = method(link.clone(), &id, request.clone());
-                attempts.push(async move { (peers.accept(&peer, &link, answer.await).await, peer) });
+        let id = RequestId::new(self.delegation.clone())?;
+        let call = move |_: Arc<Peer>, link: Link| method(link, &id, request.clone());
+        match self.fail_over(&self.inner.current, |peer| &peer.calls, ask_next_after, call).await {
+            Err(status) if is_unreachable(&status) && !is_distrust(&status) => {
+                Err(Status::unavailable(format!("no cluster manager answers: {}", status.message())))
             }
-            let Ok(Some((answer, peer))) = tokio::time::timeout(ask_next_after, attempts.next()).await else {
-                continue;
-            };
-            match answer {
-                Err(status) if is_unreachable(&status) || is_distrust(&status) => {
-                    let silence =
-                        Status::unavailable(format!("no cluster manager answers: {}", status.message()));
-                    refusal = refusal.or(Some(status).filter(is_distrust));
-                    if unasked.len() == 0 && attempts.is_empty() {
-                        return Err(self.give_up(refusal, silence));
-                    }
-                }
-                answer => {
-                    self.inner.is_refused.store(false, Ordering::Relaxed);
-                    current.set(&peer.address);
-                    return answer.map(Response::into_inner);
-                }
-            }
+            answer => answer.map(Response::into_inner),
         }
     }
 
@@ -255,47 +242,38 @@ impl Managers {
     }
 
     /// Like [`Managers::cluster`], for the service that storage nodes and gateways use.
-    pub async fn agent<T, F>(&self, mut call: F) -> Result<T, Status>
+    pub async fn agent<T, F>(&self, call: F) -> Result<T, Status>
     where
-        F: AsyncFnMut(AgentAttempt) -> Result<T, Status>,
+        F: AsyncFn(AgentAttempt) -> Result<T, Status>,
     {
         let id = RequestId::new(self.delegation.clone())?;
-        self.each(
-            &self.inner.current,
-            |peer| &peer.calls,
-            async |_, link| {
-                call(
-                    AgentClient::with_interceptor(link, id.clone())
-                        .max_decoding_message_size(ANSWER_BYTES_MAX),
-                )
-                .await
-            },
-        )
-        .await
+        let ask = |_: Arc<Peer>, link: Link| {
+            call(AgentClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX))
+        };
+        self.fail_over(&self.inner.current, |peer| &peer.calls, AFTER_FAILURE, ask).await
     }
 
     /// Like [`Managers::agent`], for heartbeats. They go straight to the leader, which every reply names. Each manager
     /// gets only `limit` to answer: one that forwards to a hung leader would delay the heartbeat until its sender
     /// counts as missing.
-    pub async fn heartbeat<F>(&self, limit: Duration, mut call: F) -> Result<HeartbeatReply, Status>
+    pub async fn heartbeat<F>(&self, limit: Duration, call: F) -> Result<HeartbeatReply, Status>
     where
-        F: AsyncFnMut(AgentClient<Link>) -> Result<HeartbeatReply, Status>,
+        F: AsyncFn(AgentClient<Link>) -> Result<HeartbeatReply, Status>,
     {
         let Inner { peers, heartbeats, shunned, .. } = &*self.inner;
         let shunned = || shunned.lock().unwrap_or_else(PoisonError::into_inner);
-        let reply = self.each(
-            heartbeats,
-            |peer| &peer.calls,
-            async |peer, link| {
-                tokio::time::timeout(limit, call(agent_over(link))).await.unwrap_or_else(|_| {
+        let ask = |peer: Arc<Peer>, link: Link| {
+            let answer = tokio::time::timeout(limit, call(agent_over(link)));
+            async move {
+                answer.await.unwrap_or_else(|_| {
                     *shunned() = (peer.address.clone(), SHUNNED_FOR);
                     Err(Status::deadline_exceeded("the cluster manager did not answer in time"))
                 })
-            },
-        );
-        let reply = reply.await?;
-        // The managers may know the leader by an address that does not lead there from here. So unless it is a
-        // configured one, heartbeats stay with the manager that answered.
+            }
+        };
+        let reply = self.fail_over(heartbeats, |peer| &peer.calls, AFTER_FAILURE, ask).await?;
+        // The leader's address may not be reachable from here. Unless it is a configured one, heartbeats stay with the
+        // manager that answered.
         if peers.is_configured(&reply.leader) {
             match &mut *shunned() {
                 (address, left @ 1..) if *address == reply.leader => *left -= 1,
@@ -306,16 +284,21 @@ impl Managers {
     }
 
     /// Like [`Managers::agent`], without a time limit: for opening watch streams.
-    pub async fn agent_stream<T, F>(&self, mut call: F) -> Result<T, Status>
+    pub async fn agent_stream<T, F>(&self, call: F) -> Result<T, Status>
     where
-        F: AsyncFnMut(AgentClient<Link>) -> Result<T, Status>,
+        F: AsyncFn(AgentClient<Link>) -> Result<T, Status>,
     {
-        self.each(&self.inner.current, |peer| &peer.streams, async |_, link| call(agent_over(link)).await)
-            .await
+        self.fail_over(
+            &self.inner.current,
+            |peer| &peer.streams,
+            AFTER_FAILURE,
+            |_, link| call(agent_over(link)),
+        )
+        .await
     }
 
-    /// Passes each message of a stream that was just opened to `take`. Ends when the stream does, or when its history
-    /// may be abandoned.
+    /// Passes each message of a stream that was just opened to `take`. Ends when the stream does, or when the client
+    /// follows another history.
     pub async fn follow<T>(&self, mut stream: Streaming<T>, mut take: impl FnMut(T)) -> Result<(), Status> {
         let mut history_changes = std::pin::pin!(self.inner.peers.history_changes());
         loop {
@@ -330,49 +313,65 @@ impl Managers {
         }
     }
 
-    async fn each<T>(
+    /// Asks each manager at most once, and returns the first answer. The next one is asked when an attempt fails, or
+    /// after `ask_next_after`. Earlier attempts continue meanwhile.
+    async fn fail_over<T, F>(
         &self,
         preferred: &Preferred,
         channel: fn(&Peer) -> &Channel,
-        mut call: impl AsyncFnMut(Arc<Peer>, Link) -> Result<T, Status>,
-    ) -> Result<T, Status> {
+        ask_next_after: Duration,
+        call: impl Fn(Arc<Peer>, Link) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
         let peers = &self.inner.peers;
         let all = peers.starting_at(preferred);
-        let (mut last, mut refusal) = (Status::unavailable("no cluster manager answers"), None);
-        for (index, peer) in all.iter().enumerate() {
-            let link = peers.link(channel(peer));
-            let answer = call(peer.clone(), link.clone()).await;
-            match peers.accept(peer, &link, answer).await {
-                Err(status) if is_unreachable(&status) || is_distrust(&status) => {
+        let mut unasked = 0..all.len();
+        let mut attempts = FuturesUnordered::new();
+        let mut failure: Option<Status> = None;
+        let mut refusal: Option<Status> = None;
+        while !unasked.is_empty() || !attempts.is_empty() {
+            if let Some(index) = unasked.next() {
+                let peer = all[index].clone();
+                let link = peers.link(channel(&peer));
+                let answer = call(peer.clone(), link.clone());
+                attempts.push(async move { (peers.accept(&peer, &link, answer.await).await, index, link) });
+            }
+            let Ok(Some((answer, index, link))) = tokio::time::timeout(ask_next_after, attempts.next()).await
+            else {
+                continue;
+            };
+            match answer {
+                Err(status) if is_distrust(&status) => refusal = Some(status),
+                Err(status) if is_unreachable(&status) => {
                     // What a manager has said explains more than a connection that failed.
-                    if is_distrust(&status) {
-                        refusal = Some(status);
-                    } else if index == 0 || link.answerer().is_some() {
-                        last = status;
+                    if failure.is_none() || link.answerer().is_some() {
+                        failure = Some(status);
                     }
-                    preferred.pass(&peer.address, &all[(index + 1) % all.len()].address);
                 }
                 answer => {
                     self.inner.is_refused.store(false, Ordering::Relaxed);
+                    preferred.set(&all[index].address);
                     return answer;
                 }
             }
+            preferred.pass(&all[index].address, &all[(index + 1) % all.len()].address);
         }
-        Err(self.give_up(refusal, last))
+        let status = refusal.inspect(|status| self.log_refusal(status)).or(failure);
+        Err(status.expect("there is at least one manager"))
     }
 
-    /// No manager has served a call. Most callers just try again, so a refusal is logged here, once.
-    fn give_up(&self, refusal: Option<Status>, silence: Status) -> Status {
-        let Some(status) = refusal else { return silence };
+    /// Most callers just try again, so a refusal is logged here, once.
+    fn log_refusal(&self, status: &Status) {
         if !self.inner.is_refused.swap(true, Ordering::Relaxed) {
-            let Refusal { message, hint, .. } = Refusal::from(&status);
+            let Refusal { message, hint, .. } = Refusal::from(status);
             tracing::error!(
                 error = message,
                 hint,
                 "this process and the cluster managers do not trust each other"
             );
         }
-        status
     }
 
     /// For a caller that reports refusals by itself.
@@ -381,7 +380,7 @@ impl Managers {
         self
     }
 
-    /// Ends when the history of what the managers have said may be abandoned.
+    /// Ends when the client follows another history. The managers' earlier answers may then no longer hold.
     pub(crate) fn history_changes(&self) -> impl Future<Output = ()> + use<> {
         self.inner.peers.history_changes()
     }
@@ -419,6 +418,25 @@ pub fn is_unreachable(status: &Status) -> bool {
 mod tests {
     use super::*;
     use std::cell::Cell;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_waits_for_each_manager_and_a_refusal_outranks_silence() {
+        let managers = Managers::new(&["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned)).unwrap();
+        let asked = Cell::new(0);
+        let answer = managers.cluster(async |_| {
+            let number = asked.get() + 1;
+            asked.set(number);
+            tokio::time::sleep(ASK_NEXT_AFTER * 10).await;
+            assert_eq!(asked.get(), number, "another manager was asked meanwhile");
+            Err::<(), _>(if number == 1 {
+                Status::unauthenticated("who?")
+            } else {
+                Status::unavailable("down")
+            })
+        });
+        assert_eq!(answer.await.unwrap_err().code(), Code::Unauthenticated);
+        assert_eq!(asked.get(), 2);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_next_manager_is_only_asked_when_a_slow_method_is_overdue() {
