@@ -1,5 +1,6 @@
 //! The only place in the harness that reads a clock or sleeps.
 
+use quoin_types::Backoff;
 use std::time::{Duration, Instant};
 
 /// The first pause between two checks of a condition.
@@ -32,13 +33,12 @@ pub fn think(time: Duration) {
 #[track_caller]
 pub fn until<T>(what: &str, within: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
     let begun = now();
-    let mut pause = LOOK_AGAIN;
+    let mut backoff = Backoff::new(LOOK_AGAIN, PAUSE_MAX);
     loop {
         match look() {
             Ok(found) => return found,
             Err(reason) if begun.elapsed() >= within => panic!("waited {within:?} for {what}: {reason}"),
-            Err(_) => think(pause),
+            Err(_) => think(backoff.next_pause()),
         }
-        pause = PAUSE_MAX.min(2 * pause);
     }
 }

@@ -3,6 +3,7 @@
 //! This crate has no behaviour beyond arithmetic: no I/O, clock or source of randomness. The terms are explained in
 //! `docs/reference/glossary.md`.
 
+pub mod backoff;
 pub mod block;
 pub mod collections;
 pub mod durability;
@@ -25,6 +26,7 @@ pub mod snapshot_name;
 pub mod time;
 pub mod units;
 
+pub use backoff::Backoff;
 pub use durability::Durability;
 pub use id::{
     BootId, ClusterId, DataKeyId, DirectoryId, DiskId, GatewayId, HistoryId, InstanceId, KeyId, NodeId,

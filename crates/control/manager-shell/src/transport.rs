@@ -8,6 +8,7 @@ use quoin_api::v1;
 use quoin_cluster_manager::member::{Greeted, OutboundMessage};
 use quoin_cluster_manager::metrics::Metrics;
 use quoin_rpc::{Raft, RaftClient, Refusal};
+use quoin_types::Backoff;
 use quoin_types::identity::Role;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,7 +35,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a manager may take to answer a greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(BACKOFF_MIN, Duration::from_secs(1));
 
 /// Messages for one address, oldest first.
 #[derive(Default)]
@@ -169,12 +170,12 @@ impl Carrier {
         let Some(channel) = self.channels.to(&address) else {
             return tracing::error!(address, "a manager cannot be reached: its address is invalid");
         };
-        let mut backoff = BACKOFF_MIN;
+        let mut pause = BACKOFF_MIN;
         loop {
             let (carried, member) = carry(&channel, &queue).await;
             member.into_iter().for_each(|member| self.member.unreachable(member));
-            backoff = if carried > 0 { BACKOFF_MIN } else { (backoff * 2).min(BACKOFF_MAX) };
-            tokio::time::sleep(backoff).await;
+            pause = if carried > 0 { BACKOFF_MIN } else { BACKOFF.after(pause) };
+            tokio::time::sleep(pause).await;
         }
     }
 }

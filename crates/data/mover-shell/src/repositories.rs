@@ -6,6 +6,7 @@ use futures_util::future::{join_all, try_join};
 use quoin_backup::Repository;
 use quoin_backup_shell::{Error, Limit, Limits, Location, Settings};
 use quoin_mover::upload_wait_max;
+use quoin_types::Backoff;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,9 +14,7 @@ use std::time::Duration;
 
 /// Requests to a bucket cost money, so this is not short.
 const REOPEN_EVERY: Duration = Duration::from_secs(60);
-/// After a failure the pause begins with this, and doubles.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(16);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
 
 /// A repository, opened twice. Each has its own turns, so that no client's read waits behind the uploads of jobs.
 struct Open {
@@ -80,7 +79,7 @@ impl Repositories {
     }
 
     async fn keep_one_open(&self, name: &str, settings: &Settings, limits: &Limits, events: &Events) {
-        let mut retry = RETRY_MIN;
+        let mut retry = RETRY;
         loop {
             let last = self.lock().get(name).map(|open| open.for_jobs.clone());
             let once = || settings.open_limited(PATIENCE, limits.clone());
@@ -98,14 +97,12 @@ impl Repositories {
             });
             let (opened, pause) = match opened {
                 Ok(id) => {
-                    retry = RETRY_MIN;
+                    retry.reset();
                     (Ok(id), REOPEN_EVERY)
                 }
                 Err(error) => {
                     self.lock().entry(name.to_owned()).and_modify(|open| open.is_usable = false);
-                    let pause = retry;
-                    retry = (retry * 2).min(RETRY_MAX);
-                    (Err(error), pause)
+                    (Err(error), retry.next_pause())
                 }
             };
             if events.send(Event::Opened(name.to_owned(), opened)).is_err() {

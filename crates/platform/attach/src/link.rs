@@ -37,6 +37,7 @@ use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{CarriedOut, OpenError, Relay, RelayError};
 use quoin_os::clock;
 use quoin_transport::{Queue, Stream};
+use quoin_types::Backoff;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::io;
@@ -49,8 +50,8 @@ use tokio::net::UnixStream;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-/// The pauses between attempts to reach the gateway grow between these.
-pub(crate) const RETRY_MIN: Duration = Duration::from_millis(5);
+/// The pauses between attempts to reach the gateway.
+pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), RETRY_MAX);
 pub(crate) const RETRY_MAX: Duration = Duration::from_millis(250);
 /// How often to log that the gateway is still unreachable.
 pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -149,8 +150,7 @@ impl Link {
                     tracing::warn!(connection = self.number, %error, "lost the gateway; reconnecting");
                     // Pause if the gateway hangs up as soon as it is reached.
                     let was_there = since_boot().saturating_sub(self.opened_at) >= RETRY_MAX;
-                    let longer = (self.pause * 2).clamp(RETRY_MIN, RETRY_MAX);
-                    self.pause = if was_there { Duration::ZERO } else { longer };
+                    self.pause = if was_there { Duration::ZERO } else { RETRY.after(self.pause) };
                     upstream = None;
                 }
                 Broken::ShutDown => {
@@ -447,7 +447,7 @@ impl Shared {
 
     async fn open(&self, number: usize) -> Result<Upstream, Broken> {
         let name = ConnectionName { number: number as u32, ..self.name };
-        let mut pause = RETRY_MIN;
+        let mut retry = RETRY;
         let mut logged_at = since_boot();
         loop {
             let error = match Upstream::open_again(&self.gateway, &self.volume, name, self.origin).await {
@@ -473,8 +473,7 @@ impl Shared {
                 logged_at = since_boot();
                 tracing::warn!(%error, "the gateway is still unreachable; requests are waiting");
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            tokio::time::sleep(retry.next_pause()).await;
         }
     }
 

@@ -4,7 +4,7 @@ use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
 use crate::freeze::{self, Target};
 use crate::kernel::{self, Connected, POLL_INTERVAL, Renewal};
-use crate::link::{LOG_INTERVAL, Link, RETRY_MAX, RETRY_MIN, Shared, since_boot};
+use crate::link::{LOG_INTERVAL, Link, RETRY, RETRY_MAX, Shared, since_boot};
 use crate::lock;
 use crate::netlink::Control;
 use crate::origin::Origin;
@@ -79,7 +79,8 @@ impl Session {
     ///
     /// Those of [`Session::attach`].
     pub async fn attach_when_possible(options: &Options) -> Result<Self, Error> {
-        let (mut pause, mut logged_at) = (RETRY_MIN, None);
+        let mut retry = RETRY;
+        let mut logged_at = None;
         loop {
             let error = match Self::attach(options).await {
                 Err(error) if error.is_transient() => error,
@@ -90,8 +91,7 @@ impl Session {
                 logged_at = Some(now);
                 tracing::warn!(%error, "the volume cannot be attached yet; trying again");
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            tokio::time::sleep(retry.next_pause()).await;
         }
     }
 

@@ -10,7 +10,7 @@ use crate::access::{Grant, Rules};
 use crate::control::{AttachFor, Control, OpenError, OpenErrorKind};
 use crate::core::Core;
 use quoin_api::v1;
-use quoin_types::{Moment, VolumeId, mark};
+use quoin_types::{Backoff, Moment, VolumeId, mark};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,9 +18,7 @@ use std::time::Duration;
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long [`Step::Announce`] waits for an answer.
 pub const ANNOUNCE_MAX: Duration = Duration::from_millis(500);
-/// The pauses between attempts double from the first to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(160);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(160));
 const LEAVING: &str = "the volume is leaving this gateway";
 
 /// What to do next for a login.
@@ -100,7 +98,7 @@ pub struct Locator {
     applicant: Applicant,
     /// The address to which the initiator has connected.
     local_address: Option<SocketAddr>,
-    pause: Duration,
+    retry: Backoff,
     /// Why the last attempt failed.
     obstacle: Option<String>,
     /// What the rules allow in this attempt.
@@ -138,7 +136,7 @@ impl From<OpenError> for Obstacle {
 impl Locator {
     /// Starts with a login that names a target.
     pub fn new(applicant: Applicant, local_address: Option<SocketAddr>) -> Self {
-        Self { applicant, local_address, pause: PAUSE_MIN, obstacle: None, grant: None, elsewhere: None }
+        Self { applicant, local_address, retry: RETRY, obstacle: None, grant: None, elsewhere: None }
     }
 
     /// The volume that the login asks for, if its target's name can be resolved.
@@ -161,9 +159,8 @@ impl Locator {
             Ok(step) => step,
             Err(Obstacle::Denied(denial)) => Step::Done(Outcome::Deny(denial)),
             Err(Obstacle::Temporary(reason)) => {
-                let pause = self.pause;
-                (self.obstacle, self.pause) = (Some(reason), (pause * 2).min(PAUSE_MAX));
-                Step::Pause(pause)
+                self.obstacle = Some(reason);
+                Step::Pause(self.retry.next_pause())
             }
         }
     }
