@@ -1,9 +1,10 @@
 //! Sessions with storage nodes: one connection for each, which is opened again whenever it breaks.
 
 use super::Shell;
-use quoin_gateway::core::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+use quoin_gateway::core::{CONNECT_MAX, NodeKind};
 use quoin_identity::HandshakeError;
-use quoin_transport::{Inbox, Outbox, ReadError, Stream, seldom};
+use quoin_replication::timing::RECONNECT;
+use quoin_transport::{Dialer, Greeted, Inbox, Outbox, ReadError, Stream, seldom};
 use quoin_types::NodeId;
 use quoin_wire::{Hello, Speaker};
 use std::io;
@@ -33,7 +34,7 @@ impl NodeLink {
     }
 }
 
-/// What logs call the other side. A mover serves backups as a storage node serves snapshots.
+/// The other side's role, for logs. A restored volume reads its backup from a mover, over the same kind of session.
 pub(super) fn role(id: NodeId) -> &'static str {
     if id.is_mover() { "mover" } else { "storage node" }
 }
@@ -63,65 +64,44 @@ pub(super) fn connect(shell: &Rc<Shell>, id: NodeId, address: String) {
 }
 
 async fn keep(shell: &Rc<Shell>, id: NodeId, address: &str, stop: &CancellationToken) {
-    let (mut wait, mut has_warned) = (RETRY_MIN, false);
-    while !stop.is_cancelled() {
-        let greet = async |stream| greet(shell, id, stream).await;
-        match tokio::time::timeout(CONNECT_MAX, shell.routes.connect(id, address, greet)).await {
+    let mut dialer = Dialer::new(&shell.routes, address, CONNECT_MAX, RECONNECT);
+    let mut has_warned = false;
+    loop {
+        let attempt = tokio::select! {
             // The core must not hear of a session that it no longer wants.
-            _ if stop.is_cancelled() => return,
-            Ok(Ok((stream, inbox, kind))) => {
-                (wait, has_warned) = (RETRY_MIN, false);
-                let error = session(shell, (id, kind), stream, inbox, stop).await;
+            biased;
+            () = stop.cancelled() => return,
+            attempt = dialer.dial(|| hello(shell, id)) => attempt,
+        };
+        match attempt {
+            Ok(greeted) => {
+                has_warned = false;
+                let error = session(shell, id, greeted, stop).await;
                 tracing::info!(node = %id, address, %error, "the session with a {} has ended", role(id));
             }
-            Ok(Err(ReadError::Socket(error)))
-                if !has_warned && HandshakeError::cause_of(&error).is_some() =>
-            {
+            Err(ReadError::Socket(error)) if !has_warned && HandshakeError::cause_of(&error).is_some() => {
                 has_warned = true;
                 tracing::warn!(node = %id, address, %error, "a {} answers, but is not trusted", role(id));
             }
-            Ok(Err(error)) => {
-                tracing::debug!(node = %id, address, %error, "a {} cannot be reached", role(id));
-            }
-            Err(_) => tracing::debug!(node = %id, address, "a {} does not answer", role(id)),
-        }
-        tokio::select! {
-            () = tokio::time::sleep(wait) => wait = (wait * 2).min(RETRY_MAX),
-            () = stop.cancelled() => {}
+            Err(error) => tracing::debug!(node = %id, address, %error, "a {} cannot be reached", role(id)),
         }
     }
 }
 
-/// Begins a session.
-async fn greet(
-    shell: &Rc<Shell>,
-    id: NodeId,
-    stream: Stream,
-) -> Result<(Rc<Stream>, Inbox, NodeKind), ReadError> {
-    let Some(cluster) = shell.control.borrow().cluster() else {
-        return Err(io::Error::other("the cluster is not known").into());
-    };
-    let stream = Rc::new(stream);
-    let instance = shell.core.borrow().instance();
-    let (mut inbox, hello) =
-        (Inbox::new(&stream), Hello { cluster, speaker: Speaker::Gateway(instance), node: id });
-    let reply = quoin_transport::greet(&stream, &mut inbox, hello).await?;
+fn hello(shell: &Shell, node: NodeId) -> io::Result<Hello> {
+    let cluster =
+        shell.control.borrow().cluster().ok_or_else(|| io::Error::other("the cluster is not known"))?;
+    Ok(Hello { cluster, speaker: Speaker::Gateway(shell.core.borrow().instance()), node })
+}
+
+/// Serves one session until it ends, and returns the reason.
+async fn session(shell: &Rc<Shell>, id: NodeId, greeted: Greeted, stop: &CancellationToken) -> ReadError {
+    let Greeted { stream, mut inbox, reply } = greeted;
     let kind = NodeKind {
         local: stream.is_local(),
         knows_write_zeros: reply.knows_write_zeros,
         knows_readers: reply.knows_readers,
     };
-    Ok((stream, inbox, kind))
-}
-
-/// Serves one session until it ends, and returns the reason.
-async fn session(
-    shell: &Rc<Shell>,
-    (id, kind): (NodeId, NodeKind),
-    stream: Rc<Stream>,
-    mut inbox: Inbox,
-    stop: &CancellationToken,
-) -> ReadError {
     let outbox = Outbox::new(stream.clone()).with_senders(&shell.senders);
     let disconnect = CancellationToken::new();
     if let Some(link) = shell.nodes.borrow_mut().get_mut(&id) {

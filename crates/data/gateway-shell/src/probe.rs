@@ -3,7 +3,7 @@
 use super::Shell;
 use quoin_api::v1::{Probe, ProbeResult};
 use quoin_identity::Security;
-use quoin_transport::{Inbox, ReadError, connect_over_network};
+use quoin_transport::{ReadError, connect_over_network};
 use quoin_types::{ClusterId, NodeId};
 use quoin_wire::{Hello, Speaker};
 use std::cell::RefCell;
@@ -60,7 +60,7 @@ async fn greet(
     node: NodeId,
     address: &str,
 ) -> Result<(), ReadError> {
-    let stream = Rc::new(connect_over_network(security, node, address).await?);
+    let stream = connect_over_network(security, node, address).await?;
     let hello = Hello { cluster, speaker: Speaker::Peer(NodeId(0)), node };
-    quoin_transport::greet(&stream, &mut Inbox::new(&stream), hello).await.map(drop)
+    quoin_transport::greet(stream, hello).await.map(drop)
 }

@@ -2,12 +2,10 @@
 
 mod encryption;
 mod iscsi;
-mod location;
 mod source;
 
 pub use encryption::{key_order, wrapped_keys};
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
-pub use location::{location, means_deleted};
 
 use crate::core::{
     FreezeView, GroupOrder, Pause, ReplicaStatus, SegmentStatus, SizedSnapshot, View, ViewedVolume,

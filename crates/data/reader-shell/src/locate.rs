@@ -1,8 +1,7 @@
 //! Asks the cluster managers where a snapshot is.
 
 use quoin_api::v1;
-use quoin_gateway::convert;
-use quoin_replication::reader::{Located, Location, SnapshotRef};
+use quoin_replication::reader::{Located, Location, SnapshotRef, convert};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::{ClusterId, SnapshotId, VolumeId, WrappedKey};
 use tonic::Status;

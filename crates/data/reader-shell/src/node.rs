@@ -1,14 +1,13 @@
 //! The session with one storage node, which is opened again whenever it breaks.
 
 use crate::Shared;
-use quoin_gateway::core::{RETRY_MAX, RETRY_MIN};
 use quoin_replication::reader::Session;
-use quoin_transport::{Inbox, Outbox, ReadError, Stream};
+use quoin_replication::timing::RECONNECT;
+use quoin_transport::{Dialer, Greeted, Outbox, ReadError};
 use quoin_types::NodeId;
 use quoin_wire::{Hello, Message, Speaker};
 use std::cell::RefCell;
 use std::convert::Infallible;
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -58,7 +57,7 @@ impl Link {
         }
     }
 
-    /// Why there is no session, for people.
+    /// A message that says why there is no session; `None` if there is one.
     pub(super) fn trouble(&self) -> Option<String> {
         let is_down = self.session.borrow().is_none();
         is_down.then(|| format!("storage node {} at {}: {}", self.id, self.address, self.error.borrow()))
@@ -74,55 +73,30 @@ impl Link {
     }
 
     async fn sessions(&self, shared: &Shared) -> Infallible {
-        let mut pause = RETRY_MIN;
+        let hello = Hello { cluster: shared.cluster, speaker: Speaker::Reader, node: self.id };
+        let mut dialer = Dialer::new(&shared.routes, &self.address, CONNECT_MAX, RECONNECT);
         loop {
-            let greet = async |stream| self.greet(shared, stream).await;
-            let ended =
-                match tokio::time::timeout(CONNECT_MAX, shared.routes.connect(self.id, &self.address, greet))
-                    .await
-                {
-                    Ok(Ok((stream, inbox, session))) => {
-                        pause = RETRY_MIN;
-                        self.serve(shared, &stream, inbox, session).await
-                    }
-                    Ok(Err(error)) => Err(error),
-                    Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
-                };
+            let ended = match dialer.dial(|| Ok(hello)).await {
+                Ok(greeted) => self.serve(shared, greeted).await,
+                Err(error) => Err(error),
+            };
             if let Err(error) = ended {
                 self.error.replace(error.to_string());
             }
             self.end_session(shared);
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
         }
     }
 
-    async fn greet(
-        &self,
-        shared: &Shared,
-        stream: Stream,
-    ) -> Result<(Rc<Stream>, Inbox, Session), ReadError> {
-        let stream = Rc::new(stream);
-        let mut inbox = Inbox::new(&stream);
-        let hello = Hello { cluster: shared.cluster, speaker: Speaker::Reader, node: self.id };
-        let reply = quoin_transport::greet(&stream, &mut inbox, hello).await?;
+    async fn serve(&self, shared: &Shared, greeted: Greeted) -> Result<(), ReadError> {
+        let Greeted { stream, mut inbox, reply } = greeted;
         let session = Session { local: stream.is_local(), knows_readers: reply.knows_readers };
-        Ok((stream, inbox, session))
-    }
-
-    async fn serve(
-        &self,
-        shared: &Shared,
-        stream: &Rc<Stream>,
-        mut inbox: Inbox,
-        session: Session,
-    ) -> Result<(), ReadError> {
-        let (outbox, ended) = (Outbox::new(stream.clone()), CancellationToken::new());
+        let outbox = Outbox::new(stream.clone());
+        let ended = CancellationToken::new();
         self.session.replace(Some((outbox.clone(), ended.clone())));
         shared.event(|reader, now| reader.on_session_up(self.id, session, now));
         let receive = async {
             loop {
-                match inbox.receive(stream).await {
+                match inbox.receive(&stream).await {
                     Ok(message) => shared.event(|reader, now| reader.on_message(self.id, message, now)),
                     Err(error) => return error,
                 }
@@ -131,7 +105,7 @@ impl Link {
         tokio::select! {
             biased;
             () = ended.cancelled() => Ok(()),
-            error = quoin_transport::until_shut_out(&shared.routes.security, stream) => Err(error.into()),
+            error = quoin_transport::until_shut_out(&shared.routes.security, &stream) => Err(error.into()),
             sent = outbox.run() => Ok(sent?),
             error = receive => Err(error),
         }

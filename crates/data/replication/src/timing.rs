@@ -1,7 +1,10 @@
 //! The protocol's times. Both sides must agree on the lease; everything else is local.
 
+use quoin_types::Backoff;
 use std::time::Duration;
 
+/// The pauses before a gateway or a reader connects to a storage node again.
+pub const RECONNECT: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 /// The clock rates of two machines may differ by one part in this many (rule R2).
 const CLOCK_RATE_ERROR: u32 = 100;
 

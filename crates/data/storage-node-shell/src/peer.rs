@@ -3,14 +3,14 @@
 use super::Shell;
 use super::turns::Turns;
 use quoin_storage_node::node::{PEER_CONNECT_MAX, PEER_SILENCE_MAX, PullId};
-use quoin_transport::{Inbox, Outbox, ReadError, Stream};
+use quoin_transport::{Greeted, Outbox, ReadError};
 use quoin_wire::{Hello, Source, Speaker};
 use std::io;
 use std::rc::Rc;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::sync::CancellationToken;
 
-/// The peer of a pull, from when the node asks for a connection.
+/// The peer of a pull. It exists as soon as the node has asked for the connection.
 #[derive(Default)]
 pub(super) struct Peer {
     /// `None` until it is connected.
@@ -51,10 +51,13 @@ pub(super) async fn connect_all(shell: Rc<Shell>, mut wanted: UnboundedReceiver<
 
 async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let connect =
-        shell.routes.connect(source.node, &source.address, async |stream| greet(shell, source, stream).await);
-    let (stream, mut inbox, knows_grants) =
-        tokio::time::timeout(PEER_CONNECT_MAX, connect).await.map_err(timed_out)??;
+    let own = shell.node.borrow().as_ref().map(|node| *node.identity());
+    let own = own.ok_or_else(|| io::Error::other("this storage node is stopping"))?;
+    let hello = Hello { cluster: own.cluster, speaker: Speaker::Peer(own.node), node: source.node };
+    let Greeted { stream, mut inbox, reply } =
+        shell.routes.open(&source.address, hello, PEER_CONNECT_MAX).await?;
+    inbox.land_in(shell.routes.memory.landing().clone());
+    let knows_grants = reply.knows_readers;
     let outbox = Outbox::new(stream.clone());
     if let Some(peer) = shell.peers.borrow_mut().get_mut(&id) {
         peer.outbox = Some(outbox.clone());
@@ -90,20 +93,4 @@ async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadErro
         error = quoin_transport::until_shut_out(&shell.routes.security, &stream) => Err(error.into()),
         result = outbox.run() => result.map_err(ReadError::from),
     }
-}
-
-/// Begins a session with a peer, and says whether it knows grants.
-async fn greet(
-    shell: &Shell,
-    source: &Source,
-    stream: Stream,
-) -> Result<(Rc<Stream>, Inbox, bool), ReadError> {
-    let own = shell.node.borrow().as_ref().map(|node| *node.identity());
-    let Some(own) = own else { return Err(io::Error::other("this storage node is stopping").into()) };
-    let stream = Rc::new(stream);
-    let mut inbox = Inbox::new(&stream);
-    inbox.land_in(shell.routes.memory.landing().clone());
-    let hello = Hello { cluster: own.cluster, speaker: Speaker::Peer(own.node), node: source.node };
-    let reply = quoin_transport::greet(&stream, &mut inbox, hello).await?;
-    Ok((stream, inbox, reply.knows_readers))
 }

@@ -8,16 +8,30 @@ use quoin_wire::{Hello, HelloReply, Message, Speaker};
 use std::io;
 use std::rc::Rc;
 
-/// Sends `hello`, and waits for the answer of the node that it names. The session continues with the same `inbox`.
+/// A connection on which a session has just begun.
+#[derive(Debug)]
+pub struct Greeted {
+    /// The connection.
+    pub stream: Rc<Stream>,
+    /// It may already hold the node's next messages.
+    pub inbox: Inbox,
+    /// The node's answer to the hello.
+    pub reply: HelloReply,
+}
+
+/// Sends `hello`, and waits for the answer of the node that it names.
 ///
 /// # Errors
 /// The connection fails, or something else answers.
-pub async fn greet(stream: &Rc<Stream>, inbox: &mut Inbox, hello: Hello) -> Result<HelloReply, ReadError> {
-    let (node, outbox) = (hello.node, Outbox::new(stream.clone()));
+pub async fn greet(stream: Stream, hello: Hello) -> Result<Greeted, ReadError> {
+    let stream = Rc::new(stream);
+    let mut inbox = Inbox::new(&stream);
+    let outbox = Outbox::new(stream.clone());
     outbox.push(&Message::Hello(hello));
     outbox.drain().await?;
-    match inbox.receive(stream).await? {
-        Message::HelloReply(reply) if reply.node == node => Ok(reply),
+    let answer = inbox.receive(&stream).await?;
+    match answer {
+        Message::HelloReply(reply) if reply.node == hello.node => Ok(Greeted { stream, inbox, reply }),
         _ => {
             Err(io::Error::new(io::ErrorKind::InvalidData, "the peer is not the expected storage node")
                 .into())

@@ -6,6 +6,7 @@
 //! another. Only when a socket is full does its writer task send the rest. An outbox with [`Senders`] leaves long
 //! queues to their threads.
 
+mod dialer;
 mod greeting;
 mod handover;
 mod inbox;
@@ -21,7 +22,8 @@ mod testing;
 mod tls;
 mod unix;
 
-pub use greeting::{check_visitor, greet};
+pub use dialer::Dialer;
+pub use greeting::{Greeted, check_visitor, greet};
 pub use inbox::{Inbox, ReadError};
 pub use outbox::{Outbox, Queue};
 pub use routes::{Routes, connect_over_network, until_shut_out};

@@ -1,9 +1,10 @@
 //! Connects processes: through a Unix socket if the other one is on this machine, otherwise over the network.
 
-use crate::{LocalSockets, ReadError, SharedMemory, Side, Stream};
+use crate::{Greeted, LocalSockets, ReadError, SharedMemory, Side, Stream};
 use quoin_identity::{HandshakeError, Link, Origin, Protocol, Security};
 use quoin_types::NodeId;
 use quoin_types::identity::Role;
+use quoin_wire::Hello;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,12 +27,17 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Connects to a storage node or a mover, and begins a session with `greet`. If that fails within the machine, it is tried over the
-    /// network.
+    /// Begins a session with the storage node or mover that `hello` names.
     ///
     /// # Errors
-    /// Those of the attempt over the network.
-    pub async fn connect<T>(
+    /// It cannot be reached, is not who it should be, or does not answer in time.
+    pub async fn open(&self, address: &str, hello: Hello, within: Duration) -> Result<Greeted, ReadError> {
+        let connect = self.connect(hello.node, address, async |stream| crate::greet(stream, hello).await);
+        tokio::time::timeout(within, connect).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    }
+
+    /// Connects and calls `greet`. If either fails within the machine, both are tried again over the network.
+    async fn connect<T>(
         &self,
         node: NodeId,
         address: &str,

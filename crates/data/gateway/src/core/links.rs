@@ -11,10 +11,6 @@ use std::time::Duration;
 
 /// How long it may take to connect to a node and to exchange hellos.
 pub const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// The pause before a connection is tried again. It doubles with each failure.
-pub const RETRY_MIN: Duration = Duration::from_millis(20);
-/// The longest such pause.
-pub const RETRY_MAX: Duration = Duration::from_millis(500);
 /// A node that has been silent for this long is disconnected. It would have to answer requests for leases.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 

@@ -26,7 +26,7 @@ mod volume;
 pub use buffers::Buffers;
 pub use freezes::{FreezeReport, FreezeView, Freezer};
 pub use limits::HeldBack;
-pub use links::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+pub use links::{CONNECT_MAX, NodeKind};
 pub use memory::Budget;
 pub use pauses::{GroupOrder, Pause};
 pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRef};

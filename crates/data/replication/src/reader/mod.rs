@@ -8,6 +8,7 @@
 //! deleted, or if the copies that answer are damaged.
 
 mod chain;
+pub mod convert;
 mod fetcher;
 mod link;
 mod location;

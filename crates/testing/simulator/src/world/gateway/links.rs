@@ -6,12 +6,12 @@ use crate::world::frames::{Inbox, frame};
 use crate::world::network::{CALLER, ConnId};
 use crate::world::{Process, World};
 use bytes::Bytes;
-use quoin_gateway::core::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+use quoin_gateway::core::{CONNECT_MAX, NodeKind};
 use quoin_gateway::shards::Shard;
-use quoin_types::NodeId;
+use quoin_replication::timing::RECONNECT;
+use quoin_types::{Backoff, NodeId};
 use quoin_wire::{Hello, Message, Speaker};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 struct NodeLink {
     /// `None` if nobody has its address.
@@ -19,7 +19,7 @@ struct NodeLink {
     conn: Option<ConnId>,
     inbox: Inbox,
     is_up: bool,
-    retry_after: Duration,
+    retry: Backoff,
 }
 
 /// The links of all shards of one process.
@@ -48,8 +48,7 @@ impl World {
             false => Some(Process::Node(machine)),
         });
         let Some(running) = self.running_gateway(index) else { return };
-        let link =
-            NodeLink { peer, conn: None, inbox: Inbox::default(), is_up: false, retry_after: RETRY_MIN };
+        let link = NodeLink { peer, conn: None, inbox: Inbox::default(), is_up: false, retry: RECONNECT };
         if let Some(conn) = running.links.0.insert((shard, node), link).and_then(|former| former.conn) {
             self.close(conn, CALLER);
         }
@@ -105,8 +104,9 @@ impl World {
     pub(super) fn node_session_ended(&mut self, index: usize, conn: ConnId) {
         let now = self.gateway_moment(index);
         let Some((shard, node, link)) = self.link_of(index, conn) else { return };
-        let (was_up, retry_at) = (link.is_up, now + link.retry_after);
-        (link.conn, link.is_up, link.retry_after) = (None, false, (link.retry_after * 2).min(RETRY_MAX));
+        let was_up = std::mem::take(&mut link.is_up);
+        let retry_at = now + link.retry.next_pause();
+        link.conn = None;
         self.arm_gateway(index, retry_at, Due::Connect(shard, node));
         if was_up {
             self.plan_sees_session_end(node);
@@ -124,7 +124,8 @@ impl World {
         if !link.is_up {
             match messages.next() {
                 Some(Message::HelloReply(reply)) if reply.node == node => {
-                    (link.is_up, link.retry_after) = (true, RETRY_MIN);
+                    link.is_up = true;
+                    link.retry.reset();
                     let peer = link.peer;
                     let local =
                         peer.is_some_and(|peer| self.machine_of(peer) == self.gateways[index].machine);

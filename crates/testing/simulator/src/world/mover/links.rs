@@ -6,9 +6,10 @@ use crate::world::frames::{Inbox, frame};
 use crate::world::network::{CALLER, ConnId};
 use crate::world::{Process, World};
 use bytes::Bytes;
-use quoin_gateway::core::{CONNECT_MAX, RETRY_MAX, RETRY_MIN};
+use quoin_gateway::core::CONNECT_MAX;
 use quoin_replication::reader::Session;
-use quoin_types::{Moment, NodeId};
+use quoin_replication::timing::RECONNECT;
+use quoin_types::{Backoff, Moment, NodeId};
 use quoin_wire::{Hello, Message, Speaker};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +20,7 @@ struct Link {
     conn: Option<ConnId>,
     inbox: Inbox,
     is_up: bool,
-    retry_after: Duration,
+    retry: Backoff,
 }
 
 #[derive(Default)]
@@ -42,7 +43,7 @@ impl World {
     ) {
         self.end_link(index, reading, node, now);
         let (peer, inbox) = (address.parse().ok(), Inbox::default());
-        reading.links.0.insert(node, Link { peer, conn: None, inbox, is_up: false, retry_after: RETRY_MIN });
+        reading.links.0.insert(node, Link { peer, conn: None, inbox, is_up: false, retry: RECONNECT });
         self.arm_mover(index, Duration::ZERO, Due::Connect(reading.number, node));
     }
 
@@ -72,8 +73,7 @@ impl World {
         let Some(link) = reading.links.0.get_mut(&node) else { return };
         let Some(conn) = link.conn.take() else { return };
         self.close(conn, CALLER);
-        self.arm_mover(index, link.retry_after, Due::Connect(reading.number, node));
-        link.retry_after = (link.retry_after * 2).min(RETRY_MAX);
+        self.arm_mover(index, link.retry.next_pause(), Due::Connect(reading.number, node));
         if std::mem::take(&mut link.is_up) {
             reading.reader.on_session_down(node, now);
         }
@@ -127,7 +127,8 @@ impl World {
                 match message {
                     message if link.is_up => reading.reader.on_message(node, message, now),
                     Message::HelloReply(reply) if reply.node == node => {
-                        (link.is_up, link.retry_after) = (true, RETRY_MIN);
+                        link.is_up = true;
+                        link.retry.reset();
                         let session = Session { local: false, knows_readers: reply.knows_readers };
                         reading.reader.on_session_up(node, session, now);
                     }

@@ -1,7 +1,7 @@
-//! Where a snapshot is.
+//! Converts the cluster managers' answers about where a snapshot is.
 
+use super::{Holder, Level, Location, SizedSnapshot};
 use quoin_api::v1;
-use quoin_replication::reader::{Holder, Level, Location, SizedSnapshot};
 use quoin_types::collections::HashMap;
 use quoin_types::{NodeId, ReplicaId, SnapshotId};
 
