@@ -13,6 +13,7 @@
 
 mod block_cache;
 mod direct;
+pub mod draft;
 mod faulty;
 mod filesystem;
 mod lock;

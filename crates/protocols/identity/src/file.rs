@@ -4,8 +4,9 @@
 use crate::{Credentials, Error, Key, Trust};
 use prost::Message;
 use quoin_api::v1;
+use quoin_disk::draft::{self, Options};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -107,11 +108,7 @@ pub fn write_private(path: &Path, bytes: &[u8], may_replace: bool) -> Result<(),
         let path = std::path::absolute(path)?;
         let dir = path.parent().ok_or(io::ErrorKind::IsADirectory)?;
         std::fs::create_dir_all(dir)?;
-        let mut file = tempfile::Builder::new().prefix(".identity").tempfile_in(dir)?;
-        file.write_all(bytes)?;
-        file.as_file().sync_all()?;
-        if may_replace { file.persist(&path) } else { file.persist_noclobber(&path) }?;
-        File::open(dir)?.sync_all()
+        draft::write(&path, bytes, Options { may_replace, ..Options::PRIVATE })
     };
     write().map_err(|source| Error::File { action: "write", path: path.to_owned(), source })
 }

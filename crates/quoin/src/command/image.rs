@@ -1,6 +1,7 @@
 //! The file that an export writes. It gets its name only when it is complete and durable.
 
 use crate::failure::Failure;
+use quoin_disk::draft::{Draft, Options};
 use quoin_types::BLOCK_BYTES;
 use quoin_types::block::is_zeros;
 use rustix::fs::{Advice, fadvise};
@@ -10,19 +11,17 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
-use tempfile::NamedTempFile;
 
 /// A sync begins after this much, so that the disk works during the download, and little is left for the end.
 const SYNC_EVERY_BYTES: u64 = 32 << 20;
 
 /// An unfinished image. Dropping it removes the file.
 pub(super) struct Image {
-    file: NamedTempFile,
+    file: Draft,
     path: PathBuf,
-    may_replace: bool,
     data_bytes: u64,
     wants_sync: SyncSender<()>,
-    /// Ends at its first error, which no later sync would report again.
+    /// The thread that syncs. It returns its first error, because a later sync would not report that again.
     syncs: JoinHandle<io::Result<()>>,
 }
 
@@ -39,8 +38,7 @@ impl Image {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cannot_write(path, &error)),
             _ => {}
         }
-        let file =
-            tempfile::Builder::new().prefix("quoin-export-").suffix(".partial").tempfile_in(directory(path));
+        let file = Draft::create(path, "quoin-export-", Options { may_replace, ..Options::PRIVATE });
         let sized = file.and_then(|file| file.as_file().set_len(size_bytes).map(|()| file));
         let file = sized.map_err(|error| cannot_write(path, &error))?;
         let (wants_sync, wishes) = sync_channel(1);
@@ -49,7 +47,7 @@ impl Image {
                 .spawn(move || wishes.iter().try_for_each(|()| sync_and_uncache(&file)))
         });
         let syncs = syncs.map_err(|error| cannot_write(path, &error))?;
-        Ok(Self { file, path: path.to_owned(), may_replace, data_bytes: 0, wants_sync, syncs })
+        Ok(Self { file, path: path.to_owned(), data_bytes: 0, wants_sync, syncs })
     }
 
     /// Writes whole blocks, once each. Those with only zeros stay holes.
@@ -66,7 +64,7 @@ impl Image {
             at = end;
         }
         if self.data_bytes / SYNC_EVERY_BYTES > syncs_before {
-            // Otherwise one is waiting already, or `finish` reports why they have ended.
+            // This fails if a sync is already queued, or if one has failed. `finish` reports the latter.
             let _ = self.wants_sync.try_send(());
         }
         Ok(())
@@ -74,17 +72,14 @@ impl Image {
 
     /// Gives the image its name, and returns how many bytes were written.
     pub(super) fn finish(self) -> Result<u64, Failure> {
-        let Self { file, path, may_replace, data_bytes, wants_sync, syncs } = self;
+        let Self { file, path, data_bytes, wants_sync, syncs } = self;
         let failed = |error| cannot_write(&path, &error);
         drop(wants_sync);
         syncs.join().expect("syncing does not panic").map_err(failed)?;
-        file.as_file().sync_all().map_err(failed)?;
-        let named = if may_replace { file.persist(&path) } else { file.persist_noclobber(&path) };
-        named.map_err(|refusal| match refusal.error.kind() {
+        file.finish().map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => exists(&path),
-            _ => failed(refusal.error),
+            _ => failed(error),
         })?;
-        File::open(directory(&path)).and_then(|directory| directory.sync_all()).map_err(failed)?;
         Ok(data_bytes)
     }
 }
@@ -96,10 +91,6 @@ fn sync_and_uncache(file: &File) -> io::Result<()> {
     // If the kernel refuses the advice, that only costs time.
     let _ = fadvise(file, 0, None, Advice::DontNeed);
     Ok(())
-}
-
-fn directory(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn exists(path: &Path) -> Failure {

@@ -2,7 +2,7 @@
 
 use super::member::Member;
 use crate::failure::Failure;
-use quoin_disk::{LockedFile, lock_file};
+use quoin_disk::{LockedFile, draft, lock_file};
 use quoin_gateway_shell::ListenAddress;
 use std::fs::{self, File};
 use std::io;
@@ -165,15 +165,12 @@ impl Layout {
 /// Writes a file completely or not at all, so that a reader never sees half of it. If there is no room for a new file,
 /// the existing one is overwritten.
 pub(crate) fn write_atomically(path: &Path, text: &str) -> Result<(), Failure> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    let written = fs::write(&temporary, text).and_then(|()| fs::rename(&temporary, path));
-    let written = written.or_else(|error| {
+    // Syncs would hold up the supervisor each time that a process starts or ends.
+    let options = draft::Options { mode: 0o666, may_replace: true, is_durable: false };
+    let written = draft::write(path, text.as_bytes(), options).or_else(|error| {
         if !quoin_disk::is_lack_of_space(&error) {
             return Err(error);
         }
-        // It may not even have been created.
-        let _ = fs::remove_file(&temporary);
         if overwrite(path, text)? { Ok(()) } else { Err(error) }
     });
     written.map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))
