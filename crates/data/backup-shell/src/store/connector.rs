@@ -49,7 +49,7 @@ impl Connector {
 }
 
 impl HttpConnector for Connector {
-    /// Of the options, only the one counts that differs between a bucket and the services that hand out credentials.
+    /// Uses only the option `AllowHttp`, which differs between a bucket and the services that hand out credentials.
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true");
         let builder = Client::builder()

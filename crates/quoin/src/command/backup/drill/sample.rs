@@ -1,8 +1,8 @@
 //! Reads a sample of a restored volume through its gateway. The mover verifies what it downloads, and the gateway
 //! decrypts it.
 //!
-//! Where the data is, is asked of the mover. That reads the backup's whole index, and keeps the sample of a thin volume
-//! from consisting of holes.
+//! The drill asks the mover which ranges hold data, so that the sample of a thin volume is not all holes. To answer,
+//! the mover reads the backup's whole index.
 
 use crate::client::Client;
 use crate::command::backup::check::BAR;
