@@ -215,11 +215,6 @@ impl BusyPoll {
         self.pace.get().is_calm()
     }
 
-    /// Whether the thread would poll if only reads were unanswered.
-    pub fn polls_for_reads(&self) -> bool {
-        Pace { awaited: Awaited::Reads, ..self.pace.get() }.polling_pays()
-    }
-
     /// For what share of the last seconds the thread has worked. Polling does not count.
     pub fn busy_percent(&self) -> u32 {
         self.busy.borrow().percent(clock::now())
@@ -260,14 +255,19 @@ impl BusyPoll {
     }
 
     async fn poll(&self) {
+        let mut seen = None;
         while self.pace.get().polling_pays() {
             let now = clock::now();
             if self.pace.get().has_waited_out(now, self.window) {
                 self.in_vain.inc();
                 return;
             }
-            (self.give_way)();
-            self.change(|pace| pace.yielded(now, clock::now()));
+            // After work, another task may still have to send its results.
+            let last = Some(self.pace.get().last);
+            if std::mem::replace(&mut seen, last) == last {
+                (self.give_way)();
+                self.change(|pace| pace.yielded(now, clock::now()));
+            }
             if self.pace.get().is_crowded() {
                 self.in_vain.inc();
                 return;

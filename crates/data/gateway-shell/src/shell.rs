@@ -5,6 +5,7 @@ use crate::clients::Clients;
 use crate::config::Config;
 use crate::freezers::Freezers;
 use crate::metrics::Metrics;
+use crate::unsent::{self, Unsent};
 use crate::{account, iscsi, keys, manager, node, snapshots};
 use quoin_disk::LockedFile;
 use quoin_gateway::access::Rules;
@@ -55,6 +56,9 @@ pub(super) struct Shell {
     pub(super) nodes: RefCell<HashMap<NodeId, node::NodeLink>>,
     pub(super) clients: Clients,
     pub(super) freezers: Freezers,
+    pub(super) unsent: Unsent,
+    /// Empty between events. It is kept for its memory.
+    outputs: Cell<Vec<Output>>,
     pub(super) iscsi: iscsi::Targets,
     pub(super) accounts: Rc<account::Accounts>,
     /// The connections to storage nodes. Large writes are received in their shared memory, so that nodes on this
@@ -119,6 +123,8 @@ impl Shell {
             nodes: RefCell::default(),
             clients: Clients::default(),
             freezers: Freezers::default(),
+            unsent: Unsent::default(),
+            outputs: Cell::default(),
             iscsi: iscsi::Targets::new(rules),
             accounts: account::Accounts::new(&config.limits),
             routes: Routes {
@@ -143,6 +149,7 @@ impl Shell {
             config,
         });
         tokio::task::spawn_local(tick(shell.clone()));
+        tokio::task::spawn_local(unsent::send(shell.clone()));
         let polling = shell.clone();
         tokio::task::spawn_local(async move { polling.busy_poll.run().await });
         shell
@@ -160,7 +167,8 @@ impl Shell {
 
     /// Passes an event to the core, or lets time pass, and carries out the result.
     pub(super) fn handle<T>(self: &Rc<Self>, event: impl FnOnce(&mut Core, Moment) -> T) -> T {
-        let (result, outputs) = {
+        let mut outputs = self.outputs.take();
+        let result = {
             let mut core = self.core.borrow_mut();
             let was_busy = core.is_busy();
             let result = event(&mut core, clock::now());
@@ -173,26 +181,26 @@ impl Shell {
                 // There may be news for the managers, and no tick will come soon.
                 self.may_have_news.notify_one();
             }
-            (result, core.outputs())
+            core.outputs_into(&mut outputs);
+            result
         };
-        self.carry_out(outputs);
+        self.carry_out(outputs.drain(..));
+        self.outputs.set(outputs);
         result
     }
 
-    fn carry_out(self: &Rc<Self>, outputs: Vec<Output>) {
-        let mut dirty_nodes = HashSet::default();
-        let mut dirty_clients = HashSet::default();
+    fn carry_out(self: &Rc<Self>, outputs: impl Iterator<Item = Output>) {
         for output in outputs {
             match output {
                 Output::Send(id, message) => {
                     if let Some(outbox) = self.nodes.borrow().get(&id).and_then(node::NodeLink::outbox) {
                         outbox.push(&message);
-                        dirty_nodes.insert(id);
+                        self.unsent.add_node(id, outbox);
                     }
                 }
                 Output::Reply(ticket, reply) => {
                     if let Some(client) = self.clients.answer(ticket, reply, &self.metrics) {
-                        dirty_clients.insert(client);
+                        self.unsent.add_client(client);
                     }
                 }
                 Output::Connect(id, address) => node::connect(self, id, address),
@@ -225,12 +233,6 @@ impl Shell {
                 }
             }
         }
-        for id in dirty_nodes {
-            if let Some(outbox) = self.nodes.borrow().get(&id).and_then(node::NodeLink::outbox) {
-                outbox.flush();
-            }
-        }
-        self.clients.flush(&dirty_clients);
     }
 
     /// Gives leases and attachments back. Unanswered requests stay unanswered, and their connections break when the

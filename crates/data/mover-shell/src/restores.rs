@@ -1,14 +1,14 @@
 //! Runs the [`Server`] of restores and its sessions. They have a thread of their own, because they decrypt and hash.
 
 use crate::PATIENCE;
-use crate::repositories::Repositories;
+use crate::pool::Pool;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use prometheus_client::metrics::counter::Counter;
 use quoin_api::v1;
 use quoin_backup::Repository;
 use quoin_identity::{Accepted, Security};
-use quoin_mover::{Mark, MarkError, Server, Surroundings};
+use quoin_mover::{Grants, Mark, MarkError, Repositories, Server, Surroundings};
 use quoin_os::clock;
 use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
 use quoin_rpc::{Managers, Refusal};
@@ -18,7 +18,6 @@ use quoin_transport::{Inbox, Outbox, Stream};
 use quoin_types::block::BlockRun;
 use quoin_types::{ClusterId, SnapshotId, VolumeId};
 use quoin_wire::{Message, ReadResult};
-use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
@@ -120,7 +119,8 @@ async fn serve(
         timeout(SEND_MAX, outbox.drain()).await?
     };
     send(&Message::HelloReply(greeting)).await?;
-    let (mut answers, mut granted) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut answers = FuturesUnordered::new();
+    let mut grants = Grants::default();
     let mut shut_out = std::pin::pin!(quoin_transport::until_shut_out(security, &stream));
     loop {
         // Each request is admitted or refused before the next one is taken.
@@ -136,18 +136,17 @@ async fn serve(
                     served_bytes.inc_by(data.len() as u64);
                 }
             }
-            // G1
             message = inbox.receive(&stream) => match message? {
                 Message::Grant(signed) => match security.accept_grant(stream.origin(), hello.cluster.as_bytes(), &signed) {
-                    Ok(grant) => granted.extend(grant.snapshots),
+                    Ok(grant) => grants.on_grant(&grant),
                     Err(error) => refusals::record("invalid_grant", &caller, error),
                 },
-                message => match message.snapshot_read().zip(message.refusal_to_reader()) {
-                    Some((id, refusal)) if security.is_required() && !granted.contains(&id.0) => {
+                message => match grants.refusal(&message, security.is_required()) {
+                    Some((id, refusal)) => {
                         refusals::record("no_grant", &caller, format_args!("it has no grant for restore {id}"));
                         send(&refusal).await?;
                     }
-                    _ => answers.push(server.answer(hello.cluster, message)),
+                    None => answers.push(server.answer(hello.cluster, message)),
                 },
             },
         }
@@ -158,6 +157,7 @@ async fn serve(
 pub(crate) struct Process {
     pub(crate) repositories: Repositories,
     pub(crate) managers: Managers,
+    pub(crate) pool: Pool,
 }
 
 impl Surroundings for Process {
@@ -177,6 +177,10 @@ impl Surroundings for Process {
         let found = found.map_err(|status| Refusal::from(&status).message)?;
         let inherits = found.location.levels.len() > 1;
         Ok(OpenMark { snapshot: Snapshot::open(self.managers.clone(), found, PATIENCE), inherits })
+    }
+
+    async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        self.pool.run(work).await
     }
 }
 

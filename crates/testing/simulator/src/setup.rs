@@ -139,7 +139,7 @@ pub(crate) struct Setup {
     pub(crate) has_policy: bool,
     /// Whether volumes are encrypted, and rewrapped.
     pub(crate) has_keys: bool,
-    /// Whether storage nodes ask for grants.
+    /// Whether storage nodes and movers ask for grants.
     pub(crate) is_secure: bool,
     pub(crate) backups: BackupSetup,
     /// Whether the last gateway does not know sources, until the faults end.
@@ -163,6 +163,8 @@ pub(crate) struct Setup {
     pub(crate) uncached_permille: u64,
     /// Whether clients speak iSCSI.
     pub(crate) iscsi: bool,
+    /// Whether clients name their connections, and leave them with requests under way.
+    pub(crate) has_reconnects: bool,
     pub(crate) depth: usize,
     pub(crate) hot_blocks: u64,
     /// The average time between a client's requests.
@@ -250,6 +252,7 @@ impl Setup {
             fault_time: random.pick(&[10, 60, 300]) * MILLISECOND,
             faults: scenario.draw_faults(random),
             iscsi: scenario.has_iscsi(),
+            has_reconnects: scenario.has_reconnects(),
             fills: false,
             trims: scenario.trims(),
             guarded: scenario.guards(),

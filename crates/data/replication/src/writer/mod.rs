@@ -407,6 +407,7 @@ impl Segment {
             || !self.waiting.is_empty()
             || !self.waiting_reads.is_empty()
             || self.committed < self.log.last()
+            || self.log.is_copying()
             || !matches!(self.phase, Phase::Running)
             || self.voters.iter().any(Voter::is_catching_up)
     }
@@ -503,6 +504,13 @@ impl Segment {
         }
     }
 
+    /// Whether a request waits to start, or a write to be sent. Otherwise [`Segment::on_credit`] does nothing.
+    pub fn has_backlog(&self) -> bool {
+        !self.waiting.is_empty()
+            || !self.waiting_reads.is_empty()
+            || self.voters.iter().filter_map(Voter::stream).any(|stream| stream.sent() < self.log.last())
+    }
+
     /// W5: a node has granted more credit.
     pub fn on_credit(&mut self, node: NodeId, now: Moment, links: &mut dyn Links) {
         for index in self.voters_at(node) {
@@ -575,6 +583,7 @@ impl Segment {
         self.tick_attach(now, links);
         self.tick_voters(now, links);
         self.tick_reads(now, links);
+        self.log.continue_copying();
         self.start_waiting(now, links);
     }
 

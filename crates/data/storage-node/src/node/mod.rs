@@ -8,6 +8,7 @@
 mod accepting;
 mod blocks;
 mod budget;
+mod bypass;
 mod changes;
 mod credit;
 mod damage;
@@ -35,8 +36,10 @@ mod survey;
 mod sync_policy;
 mod ticks;
 mod uncached;
+mod windows;
 mod work;
 
+pub use bypass::DirectReads;
 pub use grants::Denied;
 pub use placement::{Assignment, Wanted};
 pub use pull::PullId;
@@ -47,6 +50,7 @@ pub use snapshots::KeptSnapshots;
 
 use accepting::Accepting;
 use budget::Budget;
+use bypass::Bypass;
 use credit::Session;
 use damage::Damages;
 use disk_watch::{DiskWatch, Lane};
@@ -72,6 +76,7 @@ use stopwatch::{Moved, Stopwatch, Wait};
 use survey::SurveyPace;
 use sync_policy::SyncPolicy;
 use uncached::Then;
+use windows::Windows;
 use work::Work;
 
 /// A disk that has changed gets a checkpoint after this time even if its journal has room. So trimmed space comes back,
@@ -160,6 +165,8 @@ pub struct Counters {
     pub repaired: u64,
     /// Times that map entries had to be read from the device first.
     pub map_reads: u64,
+    /// Reads of gateways that bypassed the page cache.
+    pub direct_reads: u64,
 }
 
 /// The limits on background work.
@@ -210,6 +217,8 @@ pub struct Node {
     pulls: Pulls,
     readers: Readers,
     scans: HashMap<ReplicaId, Scans>,
+    windows: Windows,
+    bypass: Bypass,
     damages: Damages,
     scrubber: Scrubber,
     disk_watch: DiskWatch,
@@ -275,6 +284,8 @@ impl Node {
             pulls: Pulls::new(limits.resync_bytes_per_second),
             readers: Readers::default(),
             scans: HashMap::default(),
+            windows: Windows::default(),
+            bypass: Bypass::new(DirectReads::Never),
             damages: Damages::default(),
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
             disk_watch,
@@ -643,6 +654,7 @@ impl Node {
         let requests = self.requests();
         self.is_quiet = requests == std::mem::replace(&mut self.requests_seen, requests);
         self.tick_work(now);
+        self.windows.tick(now);
         self.disk_watch.tick(now);
         self.disk_watch.checkpoint_is_at(self.engine.checkpoint_progress());
         if let Some(fail) = self.disk_watch.take_change() {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use quoin_types::block::is_zeros;
 use quoin_types::limits::{SEGMENT_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// All blocks of an extent.
@@ -96,7 +97,8 @@ impl Engine {
     /// the reserve, which is protected only because it is never promised to clients
     /// ([`Space::reserve_bytes`](crate::Space)).
     ///
-    /// All data goes through the journal. For large writes, [`Engine::place_write`] avoids that.
+    /// All data goes through the journal. For large writes, [`Engine::place_write`] avoids that. Data of up to 16 KiB is
+    /// kept until a checkpoint, so it should not be a part of a larger buffer.
     pub fn write(
         &mut self,
         id: ReplicaId,
@@ -145,7 +147,8 @@ impl Engine {
         let extents = length.div_ceil(EXTENT_BYTES) as usize + 1;
         let journaled = data.len() - placed.len() * EXTENT_BYTES as usize;
         self.check_record(record::HEADER_BYTES + 2 * extents * record::CHANGE_BYTES + journaled)?;
-        let (mut edits, mut placed) = (Vec::with_capacity(extents), placed.iter().copied());
+        let mut edits = SmallVec::<[_; 2]>::with_capacity(extents);
+        let mut placed = placed.iter().copied();
         for (extent, blocks) in parts(offset_bytes, length) {
             let (old, placed) = match blocks == WHOLE {
                 true => (self.replaced_extent(id, extent, seq)?, placed.next()),
@@ -205,12 +208,13 @@ impl Engine {
         id: ReplicaId,
         extents: impl Iterator<Item = (ExtentIndex, &'a OldExtent)>,
     ) -> Result<(), Error> {
-        let extents: Vec<_> = extents.map(|(extent, old)| (extent, old.kept())).collect();
+        let extents: SmallVec<[(ExtentIndex, Option<Layer>); 2]> =
+            extents.map(|(extent, old)| (extent, old.kept().map(|(layer, _)| layer))).collect();
         self.with_blocks(|engine| {
             let replica = engine.replicas.get_mut(&id).ok_or(Error::UnknownReplica(id))?;
             for (extent, kept) in &extents {
                 replica.prepare_store(&mut engine.pool, Layer::LIVE, *extent, 1)?;
-                if let Some((layer, _)) = kept {
+                if let Some(layer) = kept {
                     replica.prepare_store(&mut engine.pool, *layer, *extent, 1)?;
                 }
             }

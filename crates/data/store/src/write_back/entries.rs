@@ -15,7 +15,7 @@ use crate::maps::entry_file::EntryFile;
 use crate::maps::map_file::{CHUNK_ENTRIES, bytes_of, has_chunk};
 use crate::maps::pool::empty_chunk;
 use quoin_types::collections::HashMap;
-use quoin_types::{ExtentIndex, ReplicaId};
+use quoin_types::{BLOCK_BYTES, ExtentIndex, ReplicaId};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -91,12 +91,16 @@ impl Entries {
         self.state().files.entry(id).and_modify(|file| file.is_dirty = true);
     }
 
+    /// Whether the file has a chunk.
+    pub(crate) fn is_filled(&self, id: ReplicaId, chunk: u32) -> bool {
+        self.state().is_filled(id, chunk)
+    }
+
     /// Whether the file has a chunk, and the entries that it lacks there. Ask before reading the file: an entry leaves
     /// memory only when the file has it.
     pub(crate) fn of_chunk(&self, id: ReplicaId, chunk: u32) -> (bool, Option<ChunkEntries>) {
         let state = self.state();
-        let is_filled = state.files.get(&id).is_some_and(|file| has_chunk(&file.filled, chunk));
-        (is_filled, state.deferred.get(&(id, chunk)).cloned())
+        (state.is_filled(id, chunk), state.deferred.get(&(id, chunk)).cloned())
     }
 
     /// The same for all chunks, for a checkpoint.
@@ -135,6 +139,10 @@ impl Entries {
 }
 
 impl State {
+    fn is_filled(&self, id: ReplicaId, chunk: u32) -> bool {
+        self.files.get(&id).is_some_and(|file| has_chunk(&file.filled, chunk))
+    }
+
     fn deferred_in(&self, id: ReplicaId) -> impl Iterator<Item = (&ChunkId, &ChunkEntries)> {
         self.deferred.range((id, 0)..=(id, u32::MAX))
     }
@@ -154,10 +162,12 @@ impl State {
 impl WriteBack {
     /// Takes entries of one chunk of a live map. Their records are durable (E1), and the chunk has its blocks.
     pub(crate) fn put_entries(&self, id: ReplicaId, new: &[ListedEntry]) -> io::Result<()> {
+        let chunk = chunk_of(id, new);
+        debug_assert!(new.iter().all(|(extent, _)| extent.0 / CHUNK_ENTRIES == chunk.1), "several chunks");
+        let mut state = self.entries.state();
         // After the limit was lowered, the excess is left to the sweeps. Storing it here would take very long.
-        let (chunk, before) = (chunk_of(id, new), self.entries.count());
+        let before = state.count;
         loop {
-            let mut state = self.entries.state();
             let old = state.deferred.get(&chunk).map_or(&[][..], |entries| entries);
             let all = merged(old, new);
             let count = state.count + all.len() - old.len();
@@ -172,6 +182,7 @@ impl WriteBack {
             }
             drop(state);
             self.store_next_in_turn()?;
+            state = self.entries.state();
         }
     }
 
@@ -228,7 +239,7 @@ impl WriteBack {
     }
 }
 
-/// Stores entries in a chunk that is filled, neighbours together. Returns the bytes from the first to the last.
+/// Stores entries in a chunk that is filled, close ones together. Returns the bytes from the first to the last.
 fn update(map: &EntryFile, entries: &[ListedEntry]) -> io::Result<Range<u64>> {
     let span = |entries: &[ListedEntry]| bytes_of(entries[0].0.0..entries[entries.len() - 1].0.0 + 1);
     let all = span(entries);
@@ -236,9 +247,21 @@ fn update(map: &EntryFile, entries: &[ListedEntry]) -> io::Result<Range<u64>> {
         // Their pages may have left the cache while they gathered, and would be read one after another.
         map.prefetch(all.clone());
     }
-    for neighbours in entries.chunk_by(|a, b| a.0.0 + 1 == b.0.0) {
-        let content: Vec<_> = neighbours.iter().map(|(_, entry)| *entry).collect();
-        map.store(span(neighbours).start, content.as_flattened())?;
+    let bytes = |entry: &ListedEntry| span(std::slice::from_ref(entry));
+    // One call for these changes no more blocks than one for each.
+    let are_close =
+        |a: &ListedEntry, b: &ListedEntry| bytes(b).start / BLOCK_BYTES <= bytes(a).end.div_ceil(BLOCK_BYTES);
+    for close in entries.chunk_by(are_close) {
+        let whole = span(close);
+        let has_gaps = whole.end - whole.start > (close.len() * ENTRY_BYTES) as u64;
+        let placed = close.iter().map(|entry| (bytes(entry).start, &entry.1));
+        if has_gaps && map.store_among_cached(whole, placed)? {
+            continue;
+        }
+        for neighbours in close.chunk_by(|a, b| a.0.0 + 1 == b.0.0) {
+            let content: Vec<_> = neighbours.iter().map(|(_, entry)| *entry).collect();
+            map.store(span(neighbours).start, content.as_flattened())?;
+        }
     }
     Ok(all)
 }
