@@ -15,6 +15,7 @@ mod aio;
 mod aligned;
 mod block_cache;
 mod direct;
+pub mod draft;
 mod faulty;
 mod filesystem;
 mod lock;

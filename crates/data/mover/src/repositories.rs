@@ -2,15 +2,14 @@
 
 use quoin_api::v1;
 use quoin_backup::Repository;
+use quoin_types::Backoff;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Requests to a bucket cost money, so this is not short.
 const PROBE_EVERY: Duration = Duration::from_secs(60);
-/// After a failure the pause begins with this, and doubles.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(16);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
 
 /// How a process reaches one of its repositories.
 pub trait Access {
@@ -132,7 +131,7 @@ impl Repositories {
             own.last = Some(open);
         }
         own.is_usable = result.is_ok();
-        own.retry = if own.is_usable { Duration::ZERO } else { (own.retry * 2).clamp(RETRY_MIN, RETRY_MAX) };
+        own.retry = if own.is_usable { Duration::ZERO } else { RETRY.after(own.retry) };
         let pause = if own.is_usable { PROBE_EVERY } else { own.retry };
         all.insert(name.to_owned(), own);
         news.push((name.to_owned(), result));
