@@ -1,10 +1,12 @@
 //! Locks between processes. They belong to an open file description, so they end with the process, however it ends.
 
 use rustix::fs::{FlockOperation, flock};
+use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use std::any::Any;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
+use std::ptr;
 
 /// A lock, held until dropped.
 pub struct Lock {
@@ -15,6 +17,32 @@ impl Lock {
     /// A lock that ends when `held` is dropped.
     pub(crate) fn new(held: impl Any + Send + Sync) -> Self {
         Self { _held: Box::new(held) }
+    }
+
+    /// A lock that a killed process keeps until its [queues](crate::Queue) are empty, so that no write of theirs lands on
+    /// top of its successor's. Linux waits for them just before it unmaps the process's memory. That comes after the files
+    /// are closed if somebody is reading that memory, as `ps` does.
+    pub(crate) fn outlasting_queues(locked: LockedFile) -> Self {
+        Self::new((Mapping::of(&locked.file), locked))
+    }
+}
+
+/// The address of a mapping that only keeps a file open.
+struct Mapping(usize);
+
+impl Mapping {
+    /// `None` if the filesystem cannot map files. Those with queues can.
+    fn of(file: &File) -> Option<Self> {
+        // SAFETY: the kernel chooses an unused address, and nothing accesses it.
+        let mapped = unsafe { mmap(ptr::null_mut(), 1, ProtFlags::empty(), MapFlags::PRIVATE, file, 0) };
+        mapped.ok().map(|address| Self(address.addr()))
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: this owns the mapping, and nothing refers to it.
+        let _ = unsafe { munmap(ptr::without_provenance_mut(self.0), 1) };
     }
 }
 
@@ -73,6 +101,16 @@ mod tests {
         assert_eq!(lock_file(&path).err().unwrap().kind(), io::ErrorKind::WouldBlock);
         drop(first);
         assert_eq!(lock_file(&path).unwrap().read().unwrap(), b"instance 7");
+    }
+
+    #[test]
+    fn a_mapping_keeps_the_lock_of_a_closed_file() {
+        let named = tempfile::NamedTempFile::new().unwrap();
+        let file = File::open(named.path()).unwrap();
+        flock(&file, FlockOperation::NonBlockingLockExclusive).unwrap();
+        let _mapping = Mapping::of(&file).unwrap();
+        drop(file);
+        assert_eq!(lock_file(named.path()).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl Dir for OsDir {
     }
 
     fn lock(&self) -> io::Result<Lock> {
-        Ok(Lock::new(lock_file(&self.path.join(LOCK))?))
+        Ok(Lock::outlasting_queues(lock_file(&self.path.join(LOCK))?))
     }
 
     fn mount_id(&self) -> Option<NonZeroU32> {

@@ -210,16 +210,12 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         }
     }
     stopping.cancel();
-    if let Some(fatal) = shell.fatal.take() {
-        // Jobs may still be in flight, so the disk must stay locked until the process ends, and they with it.
-        std::mem::forget(shell.node.borrow_mut().take());
-        return Err(fatal.into());
-    }
+    shell.end_if_failed()?;
     tracing::info!("making everything durable");
     manager::say_goodbye(&shell).await;
     // It has logged its own errors, and they cost no data.
     let _ = scrub_saved.await;
-    shell.drain(&mut done).await;
+    shell.drain(&mut done).await?;
     let node = shell.node.borrow_mut().take();
     node.map_or(Ok(()), Node::shutdown)?;
     Ok(())
@@ -396,13 +392,19 @@ impl Shell {
     }
 
     /// Waits for the jobs in flight, so that the engine can be shut down.
-    async fn drain(&self, done: &mut io_threads::Finished) {
+    async fn drain(&self, done: &mut io_threads::Finished) -> Result<(), Fatal> {
         while self.threads.disk_jobs_in_flight() {
-            let Some(done) = done.recv().await else { return };
+            self.end_if_failed()?;
+            let Some(done) = done.recv().await else { break };
             self.done(done);
-            if self.fatal.take().is_some() {
-                return;
-            }
         }
+        self.end_if_failed()
+    }
+
+    fn end_if_failed(&self) -> Result<(), Fatal> {
+        let Some(fatal) = self.fatal.take() else { return Ok(()) };
+        // Jobs may still be in flight, so the disk must stay locked until the process ends, and they with it.
+        std::mem::forget(self.node.borrow_mut().take());
+        Err(fatal)
     }
 }

@@ -35,7 +35,6 @@ use std::sync::Arc;
 /// order. Each part states its own invariants, and [`Engine::check_invariants`] checks them all.
 pub struct Engine {
     pub(crate) dir: Arc<dyn Dir>,
-    pub(crate) _lock: Lock,
     pub(crate) identity: Identity,
     /// E8: the format that the superblock durably names. Invariants: below format 3, no record borrows.
     pub(crate) format: DiskFormat,
@@ -67,6 +66,8 @@ pub struct Engine {
 
     pub(crate) device: Arc<Device>,
     pub(crate) statistics: Statistics,
+    /// It is dropped last: after a failed checkpoint, dropping `write_back` waits for direct writes.
+    pub(crate) _lock: Lock,
 }
 
 /// A replica as its owner sees it, with all records appended so far.
