@@ -116,7 +116,12 @@ impl Dir for OsDir {
     }
 
     fn queueing(&self) -> Queueing {
-        Queueing::Kernel
+        // Others may block in spite of the queue, or fail to drop a page that is read during a direct write.
+        if self.filesystem().is_ok_and(|filesystem| filesystem.is_supported()) {
+            Queueing::Kernel
+        } else {
+            Queueing::Unsupported
+        }
     }
 
     fn lock(&self) -> io::Result<Lock> {

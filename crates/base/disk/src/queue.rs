@@ -73,6 +73,7 @@ struct Request<T> {
 pub struct Queue<T> {
     /// `None` in a model.
     context: Option<Context>,
+    page_bytes: u64,
     random: Random,
     if_busy: IfBusy,
     signal: Option<Arc<OwnedFd>>,
@@ -94,6 +95,7 @@ impl<T> Queue<T> {
             Queueing::Model { seed } => (None, seed),
         };
         Ok(Self {
+            page_bytes: if context.is_some() { aio::page_bytes() } else { DIRECT_BYTES },
             context,
             random: Random::new(seed),
             if_busy,
@@ -139,9 +141,12 @@ impl<T> Queue<T> {
     }
 
     /// Adds a write like [`File::write_direct_at`]. It is refused if it has more than 1,024 pieces, or one that is not
-    /// aligned as by [`aligned_copy`].
+    /// aligned as by [`aligned_copy`], or if it covers only a part of one of the kernel's pages.
     pub fn write(&mut self, file: Arc<dyn File>, offset: u64, pieces: Vec<Bytes>, tag: T) {
-        if pieces.len() <= SLICES_MAX && pieces.iter().all(|piece| is_aligned(piece)) {
+        // Linux may take any direct write through the cache. The rest of its page could then undo another one.
+        let bytes: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
+        let has_whole_pages = offset.is_multiple_of(self.page_bytes) && bytes.is_multiple_of(self.page_bytes);
+        if has_whole_pages && pieces.len() <= SLICES_MAX && pieces.iter().all(|piece| is_aligned(piece)) {
             self.add(Request { file, offset, transfer: Transfer::Write(pieces), tag });
         } else {
             self.ended.push((tag, Outcome::Refused));
@@ -305,6 +310,8 @@ fn incomplete(result: i64) -> Outcome {
         ..=0 | libc::EAGAIN | libc::EINTR | libc::EINVAL | libc::ENOMEM | libc::EOPNOTSUPP => {
             Outcome::Refused
         }
+        // Splitting an unwritten extent may need a block, and ext4 keeps a reserve for the page cache's write-back.
+        libc::ENOSPC | libc::EDQUOT => Outcome::Refused,
         error => Outcome::Failed(io::Error::from_raw_os_error(error)),
     }
 }
@@ -314,7 +321,8 @@ mod tests {
     use super::*;
     use crate::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation, OsDir};
 
-    const PAGE: usize = DIRECT_BYTES as usize;
+    /// The largest that Linux has on our architectures.
+    const PAGE: usize = 64 << 10;
 
     /// A file beside this program, because a temporary directory may be in memory.
     fn real_file() -> (tempfile::TempDir, Arc<dyn File>) {
@@ -342,7 +350,7 @@ mod tests {
         let mut queue = Queue::new(Queueing::Kernel, 4, IfBusy::Wait).unwrap();
         let signal = queue.signal().unwrap();
         queue.read(file.clone(), 0, PAGE, 0);
-        queue.write(file.clone(), DIRECT_BYTES, vec![aligned_copy(&[1; PAGE]), aligned_copy(&[2; PAGE])], 1);
+        queue.write(file.clone(), PAGE as u64, vec![aligned_copy(&[1; PAGE]), aligned_copy(&[2; PAGE])], 1);
         assert_eq!(results(&mut queue), [Some(vec![9; PAGE]), Some(vec![])]);
         let mut all = vec![0; 4 * PAGE];
         file.read_at(&mut all, 0).unwrap();
@@ -361,7 +369,7 @@ mod tests {
         queue.read(file.clone(), 0, PAGE, 0);
         // The kernel stops at a negative offset, and the read after it is short.
         queue.read(file.clone(), 1 << 63, PAGE, 1);
-        queue.read(file.clone(), 3 * DIRECT_BYTES, 2 * PAGE, 2);
+        queue.read(file.clone(), 3 * PAGE as u64, 2 * PAGE, 2);
         queue.read(without_descriptor, 0, PAGE, 3);
         queue.write(file.clone(), 0, vec![aligned_copy(&[0; 2 * PAGE]).slice(1..=PAGE)], 4);
         queue.read(file.clone(), 0, PAGE, 5);
@@ -370,6 +378,23 @@ mod tests {
         let page = Some(vec![9; PAGE]);
         assert_eq!(results(&mut queue), [page.clone(), None, None, None, None, page, None]);
         assert_eq!(queue.room(), 5);
+    }
+
+    #[test]
+    fn a_part_of_a_large_page_is_left_to_the_page_cache() {
+        let (_dir, file) = real_file();
+        let mut queue = Queue::new(Queueing::Kernel, 4, IfBusy::Wait).unwrap();
+        queue.page_bytes = PAGE as u64;
+        for (tag, offset, bytes) in [(0, 0, PAGE / 2), (1, PAGE / 2, PAGE), (2, 2 * PAGE, PAGE)] {
+            queue.write(file.clone(), offset as u64, vec![aligned_copy(&vec![1; bytes])], tag);
+        }
+        assert_eq!(results(&mut queue), [None, None, Some(vec![])]);
+    }
+
+    #[test]
+    fn a_full_filesystem_is_not_a_failed_device() {
+        assert!(matches!(incomplete(-i64::from(libc::ENOSPC)), Outcome::Refused));
+        assert!(matches!(incomplete(-i64::from(libc::EIO)), Outcome::Failed(_)));
     }
 
     #[test]

@@ -45,6 +45,9 @@ impl QueuedReads {
 
 /// Starts the reads after the tasks that were ready have run, and passes them to the node as they end.
 pub(super) async fn run(shell: Rc<Shell>, queueing: Queueing, cores: usize) {
+    if queueing == Queueing::Unsupported {
+        return;
+    }
     let reads = &shell.queued_reads;
     set_mode(&shell, DirectReads::WhenCold);
     // A process with a queue takes longer to end, so there is none until it is needed.
