@@ -243,8 +243,9 @@ impl ReadPlan {
                 self.state = self.compare(&data);
                 self.content = Content::Shared(data);
             }
-            Outcome::Failed(error) => self.state = Progress::Failed(error),
-            Outcome::Refused => {}
+            // An ordinary read decides whether it is damage. A direct one also fails for the file's earlier write-backs,
+            // and with drivers that mishandle a request not to wait.
+            Outcome::Failed(_) | Outcome::Refused => {}
         }
     }
 

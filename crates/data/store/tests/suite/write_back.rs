@@ -2,8 +2,8 @@
 
 use crate::common::*;
 use bytes::Bytes;
-use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
-use quoin_store::{CheckpointJob, Engine, Error, Options};
+use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation, Outcome, device_error};
+use quoin_store::{CheckpointJob, Engine, Error, Options, ReadOutcome, View};
 use quoin_types::{BootId, Seq, SnapshotId, mark};
 use std::sync::Arc;
 
@@ -172,6 +172,15 @@ fn a_failed_direct_write_fails_the_checkpoint_and_loses_nothing() {
             assert_all(&mut try_open(Arc::new(image), 2).unwrap().0, [2, 0, 0, 2, 2, 0]);
         }
     }
+}
+
+#[test]
+fn a_read_that_fails_in_a_queue_is_repeated() {
+    let mut engine = on_a_fast_disk(Arc::new(MemDir::new()));
+    let mut plan = engine.read(ONE, View::Live, 0, 4096).unwrap();
+    plan.complete(Outcome::Failed(device_error()));
+    assert!(plan.is_unread());
+    assert!(matches!(engine.finish_read(plan), Ok(ReadOutcome::Data { .. })));
 }
 
 #[test]
