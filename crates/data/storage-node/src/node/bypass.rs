@@ -11,6 +11,8 @@ use quoin_types::random::mix;
 const QUICK_US: u64 = 250;
 const QUICK_US_PER_KIB: u64 = 3;
 const QUICK_US_PER_READ: u64 = 50;
+/// Only so many reads ahead count until a disk has proven fast. With enough of them, one behind a network would pass.
+const AHEAD_MAX_IF_SLOW: usize = 3;
 /// A quick read adds two to a disk's speed, and another takes one away. The first few reads can show that it is slow.
 const SPEED_FAST: u8 = 4;
 const SPEED_AT_START: u8 = 10;
@@ -53,11 +55,6 @@ pub(super) struct Bypass {
     recent: Vec<u16>,
 }
 
-/// The longest time that a fast disk takes for a read.
-pub(super) fn quick_us(bytes: u64, reads_ahead: usize) -> u64 {
-    QUICK_US + bytes / 1024 * QUICK_US_PER_KIB + reads_ahead as u64 * QUICK_US_PER_READ
-}
-
 impl Bypass {
     pub(super) fn new(mode: DirectReads) -> Self {
         Self {
@@ -76,6 +73,13 @@ impl Bypass {
             DirectReads::WhenCold => self.speed >= SPEED_FAST,
             DirectReads::Always => true,
         }
+    }
+
+    /// The longest time that a fast disk takes for a read.
+    pub(super) fn quick_us(&self, bytes: u64, reads_ahead: usize) -> u64 {
+        let ahead =
+            if self.speed > SPEED_AT_START { reads_ahead } else { reads_ahead.min(AHEAD_MAX_IF_SLOW) };
+        QUICK_US + bytes / 1024 * QUICK_US_PER_KIB + ahead as u64 * QUICK_US_PER_READ
     }
 
     pub(super) fn device_answered(&mut self, was_quick: bool) {
@@ -132,6 +136,17 @@ mod tests {
         let mut cached = [false; 500];
         assert!(pass(&mut bypass, &mut cached) > 450);
         assert!(pass(&mut bypass, &mut cached) < 50);
+    }
+
+    #[test]
+    fn many_reads_at_once_do_not_make_a_disk_fast() {
+        for (first_us, is_fast) in [(100, true), (600, false)] {
+            let mut bypass = Bypass::new(DirectReads::WhenCold);
+            for ahead in 0..32 {
+                bypass.device_answered(first_us + 30 * ahead <= bypass.quick_us(4096, ahead as usize));
+            }
+            assert_eq!(bypass.is_open(), is_fast);
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Reads: served at once if the page cache has the data, otherwise by a queue or an I/O thread. All data is verified.
 
-use super::bypass::{DirectReads, Way, quick_us};
+use super::bypass::{DirectReads, Way};
 use super::damage::{Site, extents};
 use super::disk_watch::Lane;
 use super::snapshots::view;
@@ -183,7 +183,7 @@ impl Node {
             .rev()
             .take(UNSENT_READS_MAX)
             .take_while(|output| matches!(output, Output::Read(_)));
-        quick_us(bytes, self.disk_watch.in_flight(Lane::Read) + unsent.count())
+        self.bypass.quick_us(bytes, self.disk_watch.in_flight(Lane::Read) + unsent.count())
     }
 
     pub(super) fn on_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
