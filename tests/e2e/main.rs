@@ -19,6 +19,7 @@ mod csi_controller;
 mod csi_node;
 mod csi_sources;
 mod dev_cluster;
+mod direct_io;
 mod drain;
 mod encryption;
 mod fencing;

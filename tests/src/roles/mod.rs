@@ -274,13 +274,17 @@ impl Roles {
         if self.sockets.contains_key(name) {
             return activated_quoin(&[role]);
         }
-        if self.setup.traced != Some(name) {
+        let calls: &[&str] = if self.setup.traced == Some(name) {
+            &["--trace=fdatasync,fsync,pwritev2"]
+        } else if self.setup.without_aio == Some(name) {
+            &["--trace=io_setup", "--inject=io_setup:error=EPERM"]
+        } else {
             return quoin(&[role]);
-        }
+        };
         let output = self.log_dir().join(format!("{name}.strace")).display().to_string();
-        let strace = ["-D", "-f", "-qq", "--seccomp-bpf", "--trace=fdatasync,fsync,pwritev2", "-o", &output];
+        let strace = ["-D", "-f", "-qq", "--seccomp-bpf", "-o", &output];
         let mut command = program("strace", &strace);
-        command.arg(binary()).arg(role);
+        command.args(calls).arg(binary()).arg(role);
         command
     }
 

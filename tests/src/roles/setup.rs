@@ -36,6 +36,7 @@ pub struct Setup {
     pub(super) has_network: bool,
     /// The storage node whose disk can be made slow.
     pub(super) traced: Option<&'static str>,
+    pub(super) without_aio: Option<&'static str>,
     pub(super) version: Version,
 }
 
@@ -46,6 +47,7 @@ impl Setup {
         is_light: true,
         has_network: false,
         traced: None,
+        without_aio: None,
         version: Version::Current,
     };
 
@@ -73,6 +75,11 @@ impl Setup {
     /// [`Roles::slow_disk`] can make this storage node's disk slow.
     pub const fn slow_disk(self, node: &'static str) -> Self {
         Self { traced: Some(node), ..self }
+    }
+
+    /// This storage node is refused Linux AIO, as by a seccomp profile.
+    pub const fn without_aio(self, node: &'static str) -> Self {
+        Self { without_aio: Some(node), ..self }
     }
 
     /// With this version of the program.
