@@ -6,7 +6,7 @@ use crate::{Queue, Socket};
 use bytes::{BufMut, BytesMut};
 use quoin_identity::{Link, Origin};
 use rustix::net::{Shutdown, shutdown, sockopt};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
@@ -20,6 +20,8 @@ use tokio_rustls::TlsStream;
 const SECOND: Duration = Duration::from_secs(1);
 /// How often to check whether a peer is still there.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// After reading this much without a pause, a task lets the others run. tokio's budget does not count these reads.
+const TURN_BYTES: usize = 1 << 20;
 
 /// The congestion control for TCP within one machine: the first that the kernel allows. There is no network to probe
 /// there, and the pacing of bbr, the default of some distributions, costs as much CPU time as everything else together.
@@ -34,6 +36,8 @@ pub struct Stream {
     /// Only over TCP.
     tls: Option<Box<RefCell<Tls>>>,
     origin: Origin,
+    /// How much was read since the socket was last empty, or its task last gave way.
+    turn_bytes: Cell<usize>,
 }
 
 #[derive(Debug)]
@@ -66,13 +70,13 @@ impl MovingStream {
 
 impl From<TcpStream> for Stream {
     fn from(stream: TcpStream) -> Self {
-        Self { kind: Kind::Tcp(Arc::new(stream)), sharing: None, tls: None, origin: Origin::Anonymous }
+        Self::plain(Kind::Tcp(Arc::new(stream)), Origin::Anonymous)
     }
 }
 
 impl From<UnixStream> for Stream {
     fn from(stream: UnixStream) -> Self {
-        Self { kind: Kind::Unix(stream), sharing: None, tls: None, origin: Origin::Local }
+        Self::plain(Kind::Unix(stream), Origin::Local)
     }
 }
 
@@ -107,7 +111,11 @@ impl Stream {
                 }
             },
         };
-        Self { kind: Kind::Tcp(Arc::new(socket)), sharing: None, tls, origin }
+        Self { tls, ..Self::plain(Kind::Tcp(Arc::new(socket)), origin) }
+    }
+
+    fn plain(kind: Kind, origin: Origin) -> Self {
+        Self { kind, sharing: None, tls: None, origin, turn_bytes: Cell::new(0) }
     }
 
     /// Who is at the other end.
@@ -241,11 +249,15 @@ impl Stream {
         }
     }
 
-    /// Waits until there may be something to read.
+    /// Waits until there may be something to read. If the peer never pauses, it lets other tasks run now and then.
     ///
     /// # Errors
     /// The socket failed.
     pub async fn readable(&self) -> io::Result<()> {
+        if self.turn_bytes.get() >= TURN_BYTES {
+            self.turn_bytes.set(0);
+            tokio::task::yield_now().await;
+        }
         if self.tls.as_ref().is_some_and(|tls| tls.borrow().has_more) {
             return Ok(());
         }
@@ -319,6 +331,8 @@ impl Stream {
             Kind::Tcp(stream) => stream.try_io(Interest::READABLE, read),
             Kind::Unix(stream) => stream.try_io(Interest::READABLE, read),
         };
+        let is_filled = matches!(result, Ok(bytes) if bytes == room);
+        self.turn_bytes.update(|bytes| if is_filled { bytes + room } else { 0 });
         match emptied {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             _ => result,
@@ -391,6 +405,23 @@ mod tests {
             assert_eq!(read(&reader, &mut buffer).await.unwrap(), 4);
             assert_eq!(read(&reader, &mut buffer).await.unwrap(), 0, "the end of the connection");
         }
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_never_pauses_does_not_keep_other_tasks_from_running() {
+        let (writer, reader) = UnixStream::pair().unwrap();
+        let reader = Stream::from(reader);
+        let mut block = [0; 4096];
+        rustix::io::write(&writer, &block).unwrap();
+        reader.readable().await.unwrap();
+        let other = tokio::spawn(async {});
+        for _ in 0..=TURN_BYTES / block.len() {
+            assert!(!other.is_finished());
+            rustix::io::write(&writer, &block).unwrap();
+            reader.readable().await.unwrap();
+            assert_eq!(reader.try_read_into(&mut block).unwrap(), 4096);
+        }
+        assert!(other.is_finished());
     }
 
     #[tokio::test]
