@@ -3,7 +3,7 @@
 //! Each write to a socket is a system call and usually wakes another process, so many clients should share one. A task
 //! that is woken runs after those that are ready already, and before the thread sleeps. So no timer is needed.
 
-use crate::clients::ClientId;
+use crate::clients::{ClientId, Clients};
 use crate::node::NodeLink;
 use crate::shell::Shell;
 use quoin_transport::Outbox;
@@ -38,18 +38,57 @@ impl Unsent {
             self.added.notify_one();
         }
     }
+
+    async fn send_turn(&self, flush_node: impl FnMut(NodeId), clients: &Clients) {
+        self.added.notified().await;
+        self.nodes.borrow_mut().drain().for_each(flush_node);
+        let mut ids = self.clients.borrow_mut();
+        clients.flush(&*ids);
+        ids.clear();
+    }
 }
 
 /// Sends at the end of each turn. Never returns.
 pub(super) async fn send(shell: Rc<Shell>) {
-    let Unsent { nodes, clients, added } = &shell.unsent;
+    let flush_node = |id: NodeId| {
+        if let Some(outbox) = shell.nodes.borrow().get(&id).and_then(NodeLink::outbox) {
+            outbox.flush();
+        }
+    };
     loop {
-        added.notified().await;
-        let links = shell.nodes.borrow();
-        let outbox = |id| links.get(&id).and_then(NodeLink::outbox);
-        nodes.borrow_mut().drain().filter_map(outbox).for_each(Outbox::flush);
-        let mut clients = clients.borrow_mut();
-        shell.clients.flush(&*clients);
-        clients.clear();
+        shell.unsent.send_turn(flush_node, &shell.clients).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_transport::Stream;
+    use tokio::net::UnixStream;
+    use tokio::task::LocalSet;
+
+    #[tokio::test]
+    async fn the_requests_of_one_turn_share_a_write() {
+        // More than tokio runs before it looks at its sockets again.
+        const CLIENTS: usize = 100;
+        let (socket, _node) = UnixStream::pair().unwrap();
+        socket.writable().await.unwrap();
+        let shared = Rc::new((Unsent::default(), Outbox::new(Rc::new(Stream::from(socket)))));
+        let tasks = LocalSet::new();
+        let own = shared.clone();
+        let sender = tasks.spawn_local(async move {
+            let (unsent, outbox) = &*own;
+            let mut writes = Vec::new();
+            unsent.send_turn(|_| writes.push(outbox.len()), &Clients::default()).await;
+            writes
+        });
+        for own in std::iter::repeat_n(shared, CLIENTS) {
+            tasks.spawn_local(async move {
+                let (unsent, outbox) = &*own;
+                outbox.with(|queue| queue.push_payload(vec![1_u8; 64].into()));
+                unsent.add_node(NodeId(1), outbox);
+            });
+        }
+        assert_eq!(tasks.run_until(sender).await.unwrap(), [CLIENTS * 64]);
     }
 }
