@@ -320,13 +320,13 @@ impl Drop for Account {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use std::future::Future;
     use std::task::Poll;
     use std::time::Duration;
 
-    fn accounts(share_bytes: usize, total_bytes: usize) -> Rc<Accounts> {
+    pub(crate) fn accounts(share_bytes: usize, total_bytes: usize) -> Rc<Accounts> {
         Accounts::new(&ClientLimits {
             connections_max: usize::MAX,
             connections_per_address_max: usize::MAX,

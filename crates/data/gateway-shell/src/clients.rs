@@ -89,10 +89,11 @@ impl Clients {
         self.tickets.borrow().load()
     }
 
-    /// Tells the accounts of clients that wait for their volume's limits that their lack of progress is not their fault.
+    /// Keeps clients from being blamed for waiting: for their volume's limits, or for the answers of this turn.
     pub(super) fn excuse(&self, is_held_back: impl Fn(VolumeId) -> bool) {
         let links = self.links.borrow();
         for link in links.all() {
+            link.flush();
             if matches!(link.connection.opened(), Opened::Volume(volume) if is_held_back(volume)) {
                 link.account.excuse();
             }
@@ -165,4 +166,46 @@ impl Clients {
 
 fn disconnect(links: &[Rc<Link>]) {
     links.iter().for_each(|link| link.closed.cancel());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::account::tests::accounts;
+    use crate::front_end::Tag;
+    use quoin_gateway::connections::Terms;
+    use quoin_gateway::core::SnapshotRef;
+    use quoin_transport::Stream;
+    use quoin_types::{Moment, SnapshotId};
+    use tokio::net::UnixStream;
+
+    struct Silent;
+
+    impl FrontEnd for Silent {
+        fn answer(&self, _: Tag, _: Result<Reply, Failure>, _: &Outbox<ClientSocket>, _: Moment) {
+            unreachable!("no request was made")
+        }
+    }
+
+    #[tokio::test]
+    async fn an_answer_that_waits_for_the_end_of_the_turn_does_not_count_as_unread() {
+        let (socket, _peer) = UnixStream::pair().unwrap();
+        socket.writable().await.unwrap();
+        let accounts = accounts(1000, 1000);
+        let of = SnapshotRef { volume: VolumeId(1), snapshot: SnapshotId(1) };
+        let link = Link {
+            connection: Connection::to_snapshot(of, Terms::default()),
+            pace: Pace::Socket,
+            front_end: Rc::new(Silent),
+            outbox: Outbox::new(Rc::new(ClientSocket::from(Stream::from(socket)))),
+            account: accounts.open(),
+            closed: CancellationToken::new(),
+        };
+        link.outbox.with(|queue| queue.push_payload(vec![1_u8; 600].into()));
+        link.account.unsent(600);
+        let clients = Clients::default();
+        clients.add(Rc::new(link));
+        clients.excuse(|_| false);
+        assert_eq!(accounts.evict_stalled(), 0);
+    }
 }
