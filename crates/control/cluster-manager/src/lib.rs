@@ -4,39 +4,28 @@
 //! `raft` owns raft-rs, the log on disk and the state machine.
 //!
 //! A `leader` also keeps what storage nodes and gateways have reported (`live`), and acts on it (`duties`). A [`view`]
-//! combines both with the state; `faults`, `candidates`, `remains`, `safety` and `stopping` draw conclusions from it, and `problems`
+//! combines both with the state; `remains`, `safety` and `stopping` draw conclusions from it, and `problems`
 //! puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], storage nodes and
 //! gateways through [`watch`], and readers of snapshots through [`location`]. `quoin_manager_shell` runs it.
 
-mod backups;
-mod candidates;
 pub mod capacity;
 mod drain;
 mod duties;
 mod excluded;
-mod faults;
 mod identity;
 mod leader;
-mod lineage;
 pub mod lists;
 mod live;
 pub mod location;
 pub mod member;
 pub mod metrics;
-mod movers;
 mod peers;
-mod policies;
 mod problems;
 mod raft;
 mod recorded;
 mod remains;
-mod replaced;
-mod restores;
 mod safety;
-pub mod series;
 pub mod shared;
-mod standby_groups;
-mod standbys;
 mod stopping;
 pub mod view;
 pub mod watch;

@@ -1,8 +1,8 @@
 //! How safe each volume is, and what that means for the cluster, in one sentence.
 
-use crate::lineage::inherited;
 use crate::problems::{Triage, lacks_key};
 use crate::view::View;
+use crate::view::lineage::inherited;
 use quoin_api::v1::{self, Condition, ReplicaHealth};
 use quoin_cluster::majority::{Tally, halves};
 use quoin_cluster::{Segment, Volume, VolumeStage};

@@ -1,4 +1,17 @@
-//! The state combined with the leader's knowledge, and how people and tools see it.
+//! The state combined with the leader's knowledge, and how people and tools see it. Each module adds the methods for
+//! one subject to [`View`].
+
+pub(crate) mod backups;
+pub(crate) mod candidates;
+pub(crate) mod faults;
+pub(crate) mod lineage;
+mod movers;
+mod policies;
+mod replaced;
+pub(crate) mod restores;
+pub mod series;
+mod standby_groups;
+pub(crate) mod standbys;
 
 use crate::drain;
 use crate::duties::Duties;
@@ -179,7 +192,7 @@ impl View<'_> {
         }
     }
 
-    /// Why the gateway of a withdrawn publication is not known to be shut out yet.
+    /// What a fence waits for before the former gateway counts as shut out.
     pub(crate) fn fence_waits_for(&self, volume: &Volume) -> String {
         match self.live.attachment_report(volume) {
             Some(report) if report.available => "its leases have not ended yet".to_owned(),

@@ -1,8 +1,8 @@
 //! Gives jobs to movers, accepts their heads, and takes the jobs of silent movers back (rule B1).
 
 use super::Duty;
-use crate::backups::{awaits_snapshot, can_do, subject};
 use crate::view::View;
+use crate::view::backups::{awaits_snapshot, can_do, subject};
 use quoin_cluster::backups::{Attempt, Job, Task};
 use quoin_cluster::commands::{AbandonBackupJob, AttemptResult, BeginAttempt, EndAttempt};
 use quoin_cluster::planner::expiry;

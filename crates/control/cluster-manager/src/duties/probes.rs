@@ -6,9 +6,9 @@
 //! nothing about the address.
 
 use super::Duty;
-use crate::faults::Fault;
 use crate::live::{Live, Presence};
 use crate::view::View;
+use crate::view::faults::Fault;
 use quoin_api::v1;
 use quoin_cluster::{ClusterTime, Command, Node};
 use quoin_types::random::Random;

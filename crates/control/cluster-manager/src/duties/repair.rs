@@ -3,9 +3,9 @@
 
 use super::stewards::is_hopeless;
 use super::{Duty, failed, note};
-use crate::candidates::Candidates;
 use crate::live::{NodeReport, Presence};
 use crate::view::View;
+use crate::view::candidates::Candidates;
 use quoin_cluster::commands::{AbortChange, BeginChange};
 use quoin_cluster::planner::repair::{
     self, Blocked, Condition, Gateways, Outage, Outlook, Plan, Situation, Trust,

@@ -2,8 +2,8 @@
 //! It never promotes one.
 
 use super::Duty;
-use crate::standbys::LOOK_EVERY;
 use crate::view::View;
+use crate::view::standbys::LOOK_EVERY;
 use quoin_cluster::backups::Task;
 use quoin_cluster::commands::{AdvanceRound, BeginPin, BeginRound, GrowStandby};
 use quoin_cluster::restores::UnclaimedPin;

@@ -2,9 +2,9 @@
 //! endangers a client.
 
 use super::{Problem, Rank};
-use crate::backups::can_do;
 use crate::live::{MoverReport, Reach};
 use crate::view::View;
+use crate::view::backups::can_do;
 use quoin_cluster::backups::{Job, JobStage, Task};
 use std::collections::BTreeSet;
 

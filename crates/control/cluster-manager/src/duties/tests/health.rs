@@ -91,7 +91,7 @@ impl Leader {
         advance(&mut self.live, second).node_silence(&self.state.nodes()[&NodeId(1)])
     }
 
-    fn candidates(&self) -> crate::candidates::Candidates {
+    fn candidates(&self) -> crate::view::candidates::Candidates {
         crate::view::View { state: &self.state, live: &self.live, duties: &Duties::default() }.candidates()
     }
 }

@@ -3,9 +3,9 @@
 use super::lookup::instance_id;
 use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger};
-use crate::backups::orders;
 use crate::live::{Looked, MOVERS_MAX, MoverReport, Reach};
-use crate::restores;
+use crate::view::backups::orders;
+use crate::view::restores;
 use quoin_api::v1;
 use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::codec::Codec;

@@ -1,7 +1,7 @@
 //! Which storage nodes may get new copies. `excluded` tells people why the others may not.
 
+use super::View;
 use crate::live::Presence;
-use crate::view::View;
 use quoin_cluster::{Candidate, Feature, Mode, Node};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;

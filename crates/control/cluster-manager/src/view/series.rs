@@ -1,7 +1,7 @@
 //! How people and Prometheus see the series of backups.
 
+use super::View;
 use crate::live::Reach;
-use crate::view::View;
 use quoin_cluster::planner::drills;
 use quoin_cluster::planner::upkeep::is_check_late;
 use quoin_cluster::series::Record;
@@ -127,8 +127,8 @@ impl View<'_> {
         volume.map_or(&record.volume, |volume| &volume.name)
     }
 
-    /// Without those in repositories that were taken out of use, whose troubles would never end. While no mover is
-    /// online, that cannot be told.
+    /// The records of the repositories that are in use, because the troubles of others would never end. While no mover
+    /// is online, all repositories count as in use.
     fn records(&self) -> impl Iterator<Item = &Record> {
         let policies = self.state.policies().values().filter_map(|policy| policy.repository.as_ref());
         let (mut names, mut ids) = (policies.collect::<BTreeSet<_>>(), BTreeSet::new());

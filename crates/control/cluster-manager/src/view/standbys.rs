@@ -1,8 +1,8 @@
 //! Combines standbys with what movers have seen in repositories: what they look at, and what people are told.
 
+use super::replaced::ALL_SERIES;
+use super::{View, millis};
 use crate::live::{Looked, MoverReport};
-use crate::replaced::ALL_SERIES;
-use crate::view::{View, millis};
 use quoin_api::v1;
 use quoin_cluster::ancestors::series_name;
 use quoin_cluster::backups::{Head, Job, RepositoryId, Task};

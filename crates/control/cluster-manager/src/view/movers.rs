@@ -1,7 +1,7 @@
 //! The movers, as the status of the cluster lists them.
 
+use super::View;
 use crate::live::{MoverReport, Reach};
-use crate::view::View;
 use quoin_api::v1;
 use quoin_types::InstanceId;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! What people are told about a volume's source, and about the volumes that need its snapshots.
 
-use crate::view::View;
+use super::View;
 use quoin_api::v1;
 use quoin_cluster::{Segment, Source, Volume};
 
@@ -13,7 +13,7 @@ pub(crate) fn inherited(source: Source, from: &Volume) -> impl Iterator<Item = &
 }
 
 impl View<'_> {
-    /// Adds what only the managers' answers say about sources.
+    /// Adds the state of a volume's source, and the volumes that depend on its snapshots.
     pub(crate) fn fill_lineage(&self, message: &mut v1::Volume, volume: &Volume) {
         for (snapshot, shown) in volume.snapshots.iter().zip(&mut message.snapshots) {
             shown.incomplete = !self.state.is_complete(snapshot);

@@ -1,7 +1,7 @@
 //! Has movers look for volumes that have replaced those which standbys follow (rule B10). A standby never changes its
 //! series by itself: its data may be the only good copy if the replacement was a mistake.
 
-use crate::view::View;
+use super::View;
 use quoin_api::v1;
 use quoin_cluster::ancestors::series_name;
 use quoin_cluster::backups::RepositoryId;

@@ -1,8 +1,8 @@
 //! Combines the jobs in repositories of backups with what movers report: orders for movers, and progress for people.
 
+use super::{View, cluster_id};
 use crate::live::{MoverReport, Reach};
 use crate::member::Refused;
-use crate::view::{View, cluster_id};
 use quoin_api::v1;
 use quoin_cluster::backups::{Job, JobStage, RepositoryId};
 use quoin_cluster::codec::Codec;

@@ -1,8 +1,8 @@
 //! Combines restores with what movers report: which movers serve them, and what people are told about that.
 
-use crate::backups::can_do;
+use super::backups::can_do;
+use super::{View, cluster_id};
 use crate::live::MoverReport;
-use crate::view::{View, cluster_id};
 use quoin_api::v1;
 use quoin_cluster::backups::Job;
 use quoin_cluster::codec::Codec;

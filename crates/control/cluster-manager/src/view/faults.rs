@@ -4,7 +4,7 @@
 //! current reports, so it ends by itself, and a new leader has to find it again. That can delay a repair, but never
 //! hastens one.
 
-use crate::view::View;
+use super::View;
 use quoin_cluster::Node;
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Chooses the backup that a standby copies next, so that those of a group arrive at the same instants (rule B7). If each
 //! took its newest, they could miss each other for ever. The state keeps their last common instant whatever is chosen here.
 
-use crate::view::View;
+use super::View;
 use quoin_api::v1;
 use quoin_cluster::Volume;
 use quoin_cluster::backups::Head;

@@ -1,7 +1,7 @@
 //! How people and tools see policies.
 
+use super::View;
 use crate::duties::{Delay, Findings};
-use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::planner::policies::Obstacle;
