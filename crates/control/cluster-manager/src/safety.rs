@@ -19,13 +19,13 @@ const REPAIRED_MAX: usize = 50;
 pub(crate) struct Safety {
     pub(crate) condition: Condition,
     pub(crate) good_copies: u32,
-    /// The nodes without whose machines it would stop.
+    /// It would stop if the machine of one of these nodes failed.
     needed: BTreeSet<NodeId>,
 }
 
 /// The condition of a volume whose copies are all well.
 fn at_best(view: &View<'_>, volume: &Volume) -> Condition {
-    let has_spare = volume.settings.replicas >= 3 || can_continue_alone(view, volume);
+    let has_spare = volume.settings.replicas >= 3 || view.can_continue_alone(volume);
     if has_spare && view.ancestors(volume).all(|(_, from)| from.settings.replicas > 1) {
         Condition::Safe
     } else {
@@ -48,11 +48,6 @@ fn key_trouble(view: &View<'_>) -> Option<(Condition, String)> {
     let conditions: Vec<Condition> = living.filter_map(|volume| without_key(view, volume)).collect();
     let worst = conditions.iter().copied().min()?;
     Some((worst, format!("No gateway has the key to open {}.", volumes(conditions.len() as u64))))
-}
-
-/// C3: that takes a majority of the managers, and one of them may be on the machine that has failed.
-fn can_continue_alone(view: &View<'_>, volume: &Volume) -> bool {
-    volume.may_shrink() && view.state.managers().len() >= 3
 }
 
 /// The nodes whose machines have the last copies of something that a volume inherits. N7: one copy is enough for that.
@@ -91,21 +86,22 @@ impl Safety {
         let is_there = |copy: &v1::Replica| may_be_good(copy) || copy.health() == ReplicaHealth::CatchingUp;
         let damaged = triage.damaged_on(volume);
         let is_sound = |copy: &v1::Replica| is_good(copy) && !damaged.contains(&NodeId(copy.node));
-        let (mut good_copies, mut needed, mut lacks_majority, mut is_unknown) =
-            (u32::MAX, needed_for_sources(view, volume), false, false);
+        let mut good_copies = u32::MAX;
+        let mut needed = needed_for_sources(view, volume);
+        let mut lacks_majority = false;
+        let mut is_unknown = false;
         for half in message.segments.iter().flat_map(halves) {
             let count = |counts: &dyn Fn(&v1::Replica) -> bool| Tally::of(half.iter().copied(), counts);
             let sound = count(&is_sound).good;
             good_copies = good_copies.min(sound as u32);
-            // Nodes do not say where the damage is, so it may be in the same place on all of them.
-            is_unknown |= !damaged.is_empty() && sound < 2;
+            is_unknown |= !damaged.is_empty() && sound == 0;
             lacks_majority |= !count(&is_there).has_majority();
             is_unknown |= count(&may_be_good) != count(&is_good);
             for node in half.iter().filter(|copy| may_be_good(copy)).map(|copy| NodeId(copy.node)) {
-                let left =
-                    count(&|copy| may_be_good(copy) && !view.state.stop_together(node, NodeId(copy.node)));
-                let can_shrink = can_continue_alone(view, volume) && left == Tally { good: 1, voters: 2 };
-                needed.extend((!left.has_majority() && !can_shrink).then_some(node));
+                let stops = |other| view.state.stop_together(node, other);
+                let harm = view.harm(volume, &half, damaged, may_be_good, stops);
+                needed.extend(harm.stalls.then_some(node));
+                is_unknown |= harm.exposes_damage;
             }
         }
         let is_unavailable = message.attachment.as_ref().is_some_and(|at| !at.available && !at.steward);
@@ -159,7 +155,7 @@ impl<'a> Census<'a> {
         census
     }
 
-    /// The worst that was found, unless that is nothing bad.
+    /// The worst condition that was found, in words; `None` if all volumes are well.
     fn trouble(&self) -> Option<(Condition, String)> {
         let worst = self.counts.iter().next().map(|(condition, count)| (*condition, *count));
         let (condition, count) = match worst {
@@ -210,7 +206,7 @@ pub(crate) fn verdict(
         all += 1;
         unprotected += u64::from(at_best(view, volume) == Condition::Unprotected);
         lacks_managers |=
-            volume.settings.replicas == 2 && volume.may_shrink() && !can_continue_alone(view, volume);
+            volume.settings.replicas == 2 && volume.may_shrink() && !view.can_continue_alone(volume);
     }
     let safe = "any one machine can fail without affecting clients";
     let troubles = Census::of(view, triage, suspects).trouble().into_iter().chain(key_trouble(view));

@@ -60,55 +60,36 @@ impl<'a> Stopping<'a> {
 
     /// Which volumes need this machine, and why, in words.
     pub(crate) fn harms_volumes(&self) -> Option<String> {
-        let (state, triage) = (self.view.state, Triage::new(&self.view));
+        let state = self.view.state;
+        let triage = Triage::new(&self.view);
         let here = self.nodes.iter().flat_map(|node| state.needed_on(*node));
         let ids: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
-        let volumes: Vec<&Volume> = ids.iter().map(|id| &state.volumes()[id]).collect();
-        self.stalls_volumes(&triage, &volumes).or_else(|| self.exposes_damage(&triage, &volumes))
-    }
-
-    fn exposes_damage(&self, triage: &Triage<'_>, volumes: &[&Volume]) -> Option<String> {
-        let exposed =
-            volumes.iter().filter(|volume| self.has_last_undamaged_copy(volume, triage.damaged_on(volume)));
-        let names: Vec<String> = exposed.map(|volume| volume.name.clone()).collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "these volumes would have only damaged copies left, so reads could fail: {}",
-                first_few(&names)
-            )
-        })
-    }
-
-    /// Damage in all copies is no obstacle: it may be beyond repair, and then no machine could ever stop.
-    fn has_last_undamaged_copy(&self, volume: &Volume, damaged: &[NodeId]) -> bool {
-        if damaged.is_empty() {
-            return false;
-        }
-        let message = self.view.volume_with(volume, volume.served_segments());
-        message.segments.iter().flat_map(halves).any(|half| {
-            let usable = half.iter().filter(|copy| self.lack(volume, copy).is_none());
-            let undamaged = usable.map(|copy| NodeId(copy.node)).filter(|node| !damaged.contains(node));
-            let undamaged: BTreeSet<NodeId> = undamaged.collect();
-            !undamaged.is_empty() && undamaged.is_subset(self.nodes)
-        })
-    }
-
-    fn stalls_volumes(&self, triage: &Triage<'_>, volumes: &[&Volume]) -> Option<String> {
-        let state = self.view.state;
-        let has_spare = |volume: &Volume| {
-            let touches_maintenance =
-                state.outline(volume).nodes.iter().any(|node| self.in_maintenance.contains(node));
-            volume.settings.replicas >= 3
-                && !volume.is_changing()
-                && !touches_maintenance
-                && triage.is_well(volume)
-        };
-        let (mut names, mut lacks) = (Vec::new(), BTreeSet::new());
-        for volume in volumes.iter().filter(|volume| !has_spare(volume)) {
-            if let Some(found) = self.stalls(volume) {
-                names.push(volume.name.clone());
-                lacks.extend(found);
+        let mut stalled = Vec::new();
+        let mut exposed = Vec::new();
+        let mut lacks = BTreeSet::<(Lack, NodeId)>::new();
+        for volume in
+            ids.iter().map(|id| &state.volumes()[id]).filter(|volume| !self.has_spare(&triage, volume))
+        {
+            let message = self.view.volume_with(volume, volume.served_segments());
+            let mut is_exposed = false;
+            for half in message.segments.iter().flat_map(halves) {
+                let stops = |node: NodeId| self.nodes.contains(&node);
+                let is_reliable = |copy: &v1::Replica| self.lack(volume, copy).is_none();
+                let harm = self.view.harm(volume, &half, triage.damaged_on(volume), is_reliable, stops);
+                is_exposed |= harm.exposes_damage;
+                if harm.stalls
+                    && let Some(found) = self.lacks_elsewhere(volume, &half)
+                {
+                    stalled.push(volume.name.clone());
+                    lacks.extend(found);
+                    break;
+                }
             }
+            exposed.extend(is_exposed.then(|| volume.name.clone()));
+        }
+        if stalled.is_empty() {
+            let text = "these volumes would have only damaged copies left, so reads could fail";
+            return (!exposed.is_empty()).then(|| format!("{text}: {}", first_few(&exposed)));
         }
         let reasons: Vec<String> =
             lacks.iter().map(|(lack, node)| lack.describe(&self.view.node_name(*node))).collect();
@@ -117,23 +98,25 @@ impl<'a> Stopping<'a> {
         } else {
             first_few(&reasons)
         };
-        let names = Some(first_few(&names)).filter(|_| !names.is_empty())?;
+        let names = first_few(&stalled);
         Some(format!("these volumes would lose their majority, so their clients would wait: {names} ({why})"))
     }
 
-    /// What the other machines lack, if the volume would have no majority.
-    fn stalls(&self, volume: &Volume) -> Option<Vec<(Lack, NodeId)>> {
-        let message = self.view.volume_with(volume, volume.served_segments());
-        message.segments.iter().flat_map(halves).find_map(|half| {
-            let others: Vec<_> =
-                half.iter().filter(|copy| !self.nodes.contains(&NodeId(copy.node))).collect();
-            let lacks = others.iter().filter_map(|copy| Some((self.lack(volume, copy)?, NodeId(copy.node))));
-            let lacks: Vec<_> = lacks.collect();
-            let is_affected = others.len() < half.len() && !(self.is_down && lacks.is_empty());
-            let left = Tally { good: others.len() - lacks.len(), voters: half.len() };
-            let can_shrink = volume.may_shrink() && left == Tally { good: 1, voters: 2 };
-            (is_affected && !left.has_majority() && !can_shrink).then_some(lacks)
-        })
+    /// Whether a volume can clearly lose any machine. Most can, so their segments need not be examined.
+    fn has_spare(&self, triage: &Triage<'_>, volume: &Volume) -> bool {
+        volume.settings.replicas >= 3
+            && !volume.is_changing()
+            && !self.view.state.outline(volume).nodes.iter().any(|node| self.in_maintenance.contains(node))
+            && triage.is_well(volume)
+    }
+
+    /// What the copies on other machines lack. `None` if refusing would not help: this machine has none of the copies,
+    /// or it is down already and the others are well.
+    fn lacks_elsewhere(&self, volume: &Volume, half: &[&v1::Replica]) -> Option<Vec<(Lack, NodeId)>> {
+        let others: Vec<_> = half.iter().filter(|copy| !self.nodes.contains(&NodeId(copy.node))).collect();
+        let lacks = others.iter().filter_map(|copy| Some((self.lack(volume, copy)?, NodeId(copy.node))));
+        let lacks: Vec<_> = lacks.collect();
+        (others.len() < half.len() && !(self.is_down && lacks.is_empty())).then_some(lacks)
     }
 
     fn lack(&self, volume: &Volume, copy: &v1::Replica) -> Option<Lack> {
@@ -151,7 +134,7 @@ impl<'a> Stopping<'a> {
     }
 
     /// Why the managers would have no majority, in words. `voters` are their member ids, each with whether it answers.
-    /// Managers that have no majority without this machine anyway are no obstacle, because clients do not wait for them.
+    /// If all other managers are well and still too few, the machine may stop, because clients do not wait for managers.
     pub(crate) fn stalls_managers(&self, voters: &[(u64, bool)]) -> Option<String> {
         let state = self.view.state;
         let is_on = |nodes: &BTreeSet<NodeId>, address: &str| {

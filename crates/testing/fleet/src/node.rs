@@ -122,6 +122,11 @@ impl Node {
         self.who.disk.0[0] += 1;
     }
 
+    /// Moves it to the machine with this number for its next start.
+    pub fn set_machine(&mut self, number: u64) {
+        self.who.machine = format!("machine-{number}");
+    }
+
     /// Gives its disk another size for its next start.
     pub fn set_capacity(&mut self, bytes: u64) {
         self.who.capacity_bytes = bytes;

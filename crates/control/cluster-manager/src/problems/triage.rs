@@ -40,9 +40,9 @@ impl<'a> Triage<'a> {
         }
     }
 
-    /// Whether all of a volume's copies are in sync and on different machines. They may have damage.
+    /// Whether all of a volume's copies are in sync, undamaged and on different machines.
     pub(crate) fn is_well(&self, volume: &Volume) -> bool {
-        self.suspect(volume, self.view.state.outline(volume)).is_none()
+        self.suspect(volume, self.view.state.outline(volume)).is_none() && self.damaged_on(volume).is_empty()
     }
 
     /// The volumes that may have a problem, with the rank that it probably has, worst first.

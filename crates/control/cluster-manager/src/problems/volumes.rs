@@ -52,7 +52,7 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Prob
         missing_replicas(view, message),
         losses::remedy(message),
         behind(view, volume, message),
-        on_one_machine(view, message),
+        on_one_machine(view, volume, message),
         too_few(view, volume),
         unavailable(message),
         losses::salvaged(volume).or_else(|| lossy(volume)),
@@ -133,7 +133,7 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
 }
 
 /// One line per volume with several copies of a segment on one machine.
-fn on_one_machine(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
+fn on_one_machine(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
     let halves = message.segments.iter().flat_map(halves);
     let worst = halves.filter_map(|half| {
         let nodes: Vec<NodeId> = half.iter().map(|replica| NodeId(replica.node)).collect();
@@ -141,7 +141,7 @@ fn on_one_machine(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
             nodes.iter().copied().filter(|other| view.state.stop_together(*node, *other)).collect()
         };
         let most = nodes.iter().map(together).max_by_key(BTreeSet::len)?;
-        let is_needed = !Tally::of(&nodes, |node| !most.contains(node)).has_majority();
+        let is_needed = view.harm(volume, &half, &[], |_| true, |node| most.contains(&node)).stalls;
         (most.len() > 1).then_some((is_needed, most, nodes.len()))
     });
     let (is_needed, together, of) =

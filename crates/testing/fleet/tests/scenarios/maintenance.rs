@@ -11,12 +11,12 @@ fn request(node: u64, time: Duration, force: bool) -> Request {
     Request::AnnounceMaintenance(v1::AnnounceMaintenanceRequest { name, for_ms, force })
 }
 
-fn announce(fleet: &mut Fleet, node: u64) -> Result<(), String> {
+pub(crate) fn announce(fleet: &mut Fleet, node: u64) -> Result<(), String> {
     fleet.ask(&request(node, 5 * MINUTE, false)).map(drop).map_err(|refused| refused.message)
 }
 
 #[track_caller]
-fn assert_refused(fleet: &mut Fleet, node: u64, words: &str) {
+pub(crate) fn assert_refused(fleet: &mut Fleet, node: u64, words: &str) {
     let why = announce(fleet, node).unwrap_err();
     assert!(why.contains(words), "{why}");
 }

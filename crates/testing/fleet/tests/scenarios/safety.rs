@@ -81,7 +81,21 @@ fn a_volume_with_damage_is_not_safe() {
     fleet.until(MINUTE, |fleet| verdict(fleet).0 == Condition::Safe);
 }
 
-/// A clone with five copies of a volume with so many, and its id.
+#[test]
+fn a_volume_whose_undamaged_copies_share_a_machine_cannot_lose_that_machine() {
+    let mut fleet = start(Layout { nodes: 5, ..lineage::SMALL });
+    create(&mut fleet, "db", 5, None).unwrap();
+    fleet.nodes[1].kill();
+    fleet.nodes[1].set_machine(1);
+    fleet.nodes[1].start();
+    fleet.until(MINUTE, |fleet| fleet.state().stop_together(NodeId(1), NodeId(2)));
+    fleet.nodes[2..].iter_mut().for_each(|node| node.damaged = [(1, 1)].into());
+    fleet.run(10 * SECOND);
+    maintenance::assert_refused(&mut fleet, 1, "only damaged copies left");
+    assert_eq!(summaries(&mut fleet, Vec::new()), [(Condition::Unknown, 2)]);
+}
+
+/// Makes a volume with this many copies, and a clone of it with five. Returns the clone's id.
 fn with_clone_of(copies: u32) -> (Fleet, u64) {
     let mut fleet = start(Layout { nodes: 5, ..lineage::SMALL });
     create(&mut fleet, "db", copies, None).unwrap();
@@ -129,6 +143,9 @@ fn a_volume_that_may_continue_with_one_copy_is_only_safe_with_three_managers() {
         "{:?}",
         verdict(&fleet)
     );
+    let holder = segments(&fleet)[0].voters().next().unwrap().node.0;
+    maintenance::assert_refused(&mut fleet, holder, "clients would wait: db");
     (0..2).for_each(|_| fleet.add_manager(Box::new(MemDir::new())));
     fleet.until(MINUTE, |fleet| verdict(fleet).0 == Condition::Safe);
+    maintenance::announce(&mut fleet, holder).unwrap();
 }
