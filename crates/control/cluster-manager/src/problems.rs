@@ -20,7 +20,7 @@ use crate::safety;
 use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Outage;
-use quoin_cluster::{Format, Volume};
+use quoin_cluster::{Feature, Format, Volume};
 use quoin_types::{NodeId, VolumeId};
 use std::time::Duration;
 
@@ -182,14 +182,12 @@ fn in_words(time: Duration) -> String {
 
 /// Some commands are refused until all managers know them.
 fn old_managers(view: &View<'_>) -> Option<Problem> {
-    let unavailable = if view.state.format() < Format::V5 {
-        "storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no iSCSI targets, quotas, events, publications, announced maintenance, `--on` and `--local`"
-    } else if view.state.format() < Format::V6 {
-        "volumes cannot be cloned, rolled back, salvaged, renamed or detached, gateways cannot be forgotten, disks cannot be refilled in place, and outdated copies are not kept"
-    } else {
-        "what is new since version 0.3.0 may be refused, such as `--first-after` and `--keep-deleted` in policies"
-    };
-    let text = format!("not all cluster managers are upgraded: until they are, {unavailable}");
+    let missing = Feature::NAMED.iter().filter(|(feature, _)| !view.state.supports(*feature));
+    let names: Vec<&str> = missing.map(|(_, name)| *name).collect();
+    let text = format!(
+        "not all cluster managers are upgraded: until they are, newer features are unavailable, such as {}",
+        names.join(", ")
+    );
     (view.state.format() < Format::NEWEST).then_some((Rank::Notable, text))
 }
 

@@ -31,78 +31,82 @@ impl Format {
     }
 }
 
-/// Behaviour that depends on the format. Which commands may be proposed follows from [`Command::needs`](crate::Command::needs).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Feature {
-    /// Managers are known by their data directories, greet each other, and can be added and removed.
-    Directories,
-    /// Each volume is stored as a record of its own.
-    VolumeRecords,
-    /// Events, times of creation, and the reasons for copies are recorded.
-    Events,
-    /// The machines of storage nodes are recorded, and placement spreads copies over them.
-    Machines,
-    /// Volumes have names for iSCSI.
-    Iscsi,
-    /// Gateways may pack their reports.
-    PackedReports,
-    /// Copies that have lost their vote are kept until others have replaced them, and can be salvaged.
-    OutdatedCopies,
-    /// A storage node may come back with an empty disk, and copies that nobody has written to may move.
-    Refill,
-    /// Policies take snapshots on a schedule.
-    Policies,
-    /// Placement knows how many copies a storage node can hold.
-    ReplicaLimits,
-    /// A snapshot records the size that its volume had when it was taken.
-    SnapshotSizes,
-    /// Events also cover faults, gateways, leaders, recoveries, snapshots and moves. Some texts are reworded.
-    MoreEvents,
-    /// Managers name their history in every answer.
-    NamedHistories,
-    /// Volumes can have a source, and snapshots record what a clone of them begins with.
-    Sources,
-    /// A snapshot records whether its filesystem was frozen.
-    Freezes,
-    /// Volumes can be encrypted.
-    Encryption,
-    /// Movers get jobs in repositories of backups.
-    Backups,
-    /// Clones and restored volumes record where their data has come from.
-    Ancestors,
-    /// A steward that is being relieved stays if new work has come meanwhile.
-    ConditionalRelief,
-    /// Storage nodes are told when to raise the format of their disks to 3.
-    DiskFormat3,
-    /// The state can have a CA, members and join tokens.
-    Identities,
-    /// The standbys of a group keep the snapshots of an instant that they share.
-    CommonInstants,
-    /// A snapshot whose attachment is replaced or given back is taken by the next one.
-    RetakenSnapshots,
-    /// A guarded volume stays guarded when it is retained.
-    RetainedGuards,
-    /// The leader may open a reserve of snapshots for backups and rollbacks.
-    SnapshotReserve,
-    /// The record of a series says when its volume was deleted.
-    Expiry,
+/// Each line has a feature, the format that added it, and its name in `quoin status` if users would miss it.
+macro_rules! features {
+    ($($(#[$doc:meta])* $feature:ident = $format:ident $(, $name:literal)?;)*) => {
+        /// Behaviour that depends on the format. Which commands may be proposed follows from [`Command::needs`](crate::Command::needs).
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Feature {
+            $($(#[$doc])* $feature,)*
+        }
+
+        impl Feature {
+            /// The features that users would miss, with their names.
+            pub const NAMED: &[(Self, &str)] = &[$($((Self::$feature, $name),)?)*];
+
+            /// The format that added it.
+            pub const fn since(self) -> Format {
+                match self {
+                    $(Self::$feature => Format::$format,)*
+                }
+            }
+        }
+    };
 }
 
-impl Feature {
-    /// The format that added it.
-    pub const fn since(self) -> Format {
-        use Feature::*;
-        match self {
-            Directories | VolumeRecords | Events | Machines | Iscsi | PackedReports => Format::V5,
-            Policies => Format::V6,
-            OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
-                Format::V6
-            }
-            Sources | Encryption | Backups | ConditionalRelief | DiskFormat3 | Identities => Format::V6,
-            Freezes | Ancestors | CommonInstants => Format::V7,
-            RetakenSnapshots | RetainedGuards | SnapshotReserve | Expiry => Format::V7,
-        }
-    }
+features! {
+    /// Managers are known by their data directories, greet each other, and can be added and removed.
+    Directories = V5, "changing managers";
+    /// Each volume is stored as a record of its own.
+    VolumeRecords = V5;
+    /// Events, times of creation, and the reasons for copies are recorded.
+    Events = V5, "events";
+    /// The machines of storage nodes are recorded, and placement spreads copies over them.
+    Machines = V5, "announced maintenance";
+    /// Volumes have names for iSCSI.
+    Iscsi = V5, "iSCSI";
+    /// Gateways may pack their reports.
+    PackedReports = V5;
+    /// Copies that have lost their vote are kept until others have replaced them, and can be salvaged.
+    OutdatedCopies = V6, "salvaging";
+    /// A storage node may come back with an empty disk, and copies that nobody has written to may move.
+    Refill = V6, "refilling disks";
+    /// Policies take snapshots on a schedule.
+    Policies = V6, "policies";
+    /// Placement knows how many copies a storage node can hold.
+    ReplicaLimits = V6;
+    /// A snapshot records the size that its volume had when it was taken.
+    SnapshotSizes = V6;
+    /// Events also cover faults, gateways, leaders, recoveries, snapshots and moves. Some texts are reworded.
+    MoreEvents = V6;
+    /// Managers name their history in every answer.
+    NamedHistories = V6;
+    /// Volumes can have a source, and snapshots record what a clone of them begins with.
+    Sources = V6, "clones, rollbacks";
+    /// A snapshot records whether its filesystem was frozen.
+    Freezes = V7;
+    /// Volumes can be encrypted.
+    Encryption = V6, "encryption";
+    /// Movers get jobs in repositories of backups.
+    Backups = V6, "backups";
+    /// Clones and restored volumes record where their data has come from.
+    Ancestors = V7;
+    /// A steward that is being relieved stays if new work has come meanwhile.
+    ConditionalRelief = V6;
+    /// Storage nodes are told when to raise the format of their disks to 3.
+    DiskFormat3 = V6;
+    /// The state can have a CA, members and join tokens.
+    Identities = V6, "identities";
+    /// The standbys of a group keep the snapshots of an instant that they share.
+    CommonInstants = V7;
+    /// A snapshot whose attachment is replaced or given back is taken by the next one.
+    RetakenSnapshots = V7;
+    /// A guarded volume stays guarded when it is retained.
+    RetainedGuards = V7;
+    /// The leader may open a reserve of snapshots for backups and rollbacks.
+    SnapshotReserve = V7, "the reserve of snapshots";
+    /// The record of a series says when its volume was deleted.
+    Expiry = V7, "`--keep-deleted`";
 }
 
 impl State {
@@ -134,6 +138,11 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn status_can_name_a_feature_that_waits_for_the_newest_format() {
+        assert!(Feature::NAMED.iter().any(|(feature, _)| feature.since() == Format::NEWEST));
+    }
 
     #[test]
     fn every_format_from_the_first_release_to_the_newest_has_its_number() {

@@ -47,6 +47,7 @@ fn new_commands_wait_for_the_last_manager_but_repairs_do_not() {
     let root = tempfile::tempdir().unwrap();
     let mut fleet = half_upgraded(root.path(), USUAL);
     assert_says(&fleet, "not all cluster managers are upgraded");
+    assert_says(&fleet, "encryption, backups, identities");
     let quota = Request::SetQuota(v1::SetQuotaRequest { prefix: "a".to_owned(), bytes: Some(1 << 40) });
     let refused = fleet.ask(&quota).unwrap_err();
     assert!(refused.message.contains("manager 3"), "{refused:?}");
