@@ -43,7 +43,7 @@ impl Trust {
         let terms = v1::Delegation::decode(terms.as_slice()).map_err(Error::invalid("the login"))?;
         let signer = &person.certified.principal;
         let trouble = if !signer.role.is_person() {
-            format!("only people can log in, and {signer} is none")
+            format!("only people can log in, and {signer} is not a person")
         } else if terms.holder != holder.to_string() {
             format!("the login is for another console than {holder}")
         } else if terms.created_unix_ms > unix_ms.saturating_add(AHEAD_MAX_MS) {
