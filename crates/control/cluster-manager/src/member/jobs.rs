@@ -45,6 +45,7 @@ pub(super) enum Waiter {
 impl Member {
     /// Starts a request.
     pub(super) fn begin(&mut self, ticket: Ticket, call: Call, now: Moment) {
+        debug_assert!(!self.is_in_progress(ticket), "two requests have the same ticket");
         self.proceed(
             ticket,
             Job { call, is_applied: false, changed: BTreeSet::new() },
@@ -178,6 +179,13 @@ impl Member {
         next
     }
 
+    /// Drops a request without an answer. What raft still says about it must not reach the next one with its ticket.
+    pub(super) fn abandon(&mut self, ticket: Ticket) {
+        if let Some((_, Stage::Raft(token))) = self.jobs.remove(&ticket) {
+            self.waiters.remove(&token);
+        }
+    }
+
     /// Whether a request is still unanswered.
     pub(super) fn is_in_progress(&self, ticket: Ticket) -> bool {
         self.jobs.contains_key(&ticket)
@@ -218,7 +226,11 @@ impl Member {
                 }
             }
             Some(Waiter::Job(ticket)) => {
-                let Some((job, _)) = self.jobs.remove(&ticket) else { return };
+                let Some((job, stage)) = self.jobs.remove(&ticket) else { return };
+                debug_assert!(
+                    matches!(stage, Stage::Raft(asked) if asked == token),
+                    "the answer is for another question"
+                );
                 let trigger = match answer {
                     RaftAnswer::Applied(result) => Trigger::Applied(result),
                     RaftAnswer::Current => Trigger::Current,
@@ -286,6 +298,10 @@ impl Member {
         if !self.consensus.is_leading() || self.duties_in_flight > 0 || now < self.duties_at {
             return;
         }
+        debug_assert!(
+            self.waiters.values().all(|waiter| matches!(waiter, Waiter::Job(_))),
+            "duties must see the effects of their last commands"
+        );
         self.admit_newcomers(now);
         self.duties_at = now + self.config.heartbeat_interval / CHECKS_PER_HEARTBEAT;
         let commands = if self.shared.state().cluster_id().is_some() {

@@ -213,7 +213,7 @@ impl Member {
         }
         if call.request.effect() == Effect::ChangesManagers {
             // An operator's request comes before the leader's own work.
-            self.jobs.remove(&admission::OWN_TICKET);
+            self.abandon(admission::OWN_TICKET);
         }
         self.begin(ticket, call, now);
     }

@@ -26,7 +26,7 @@ pub(crate) enum RaftAnswer {
     TryAgain,
 }
 
-/// An token, and since when it waits.
+/// A question, and when it was asked.
 type Waiting = (Token, Moment);
 
 /// Proposals and reads in progress at this leader, and answers that were not taken yet.
@@ -90,7 +90,7 @@ impl Pending {
         }
     }
 
-    /// Tells an token to try again.
+    /// Tells whoever has asked this question to try again.
     pub(crate) fn refuse(&mut self, token: Token) {
         self.answers.push((token, RaftAnswer::TryAgain));
     }
