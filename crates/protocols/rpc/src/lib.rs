@@ -12,6 +12,7 @@ mod managers;
 pub mod membership;
 mod movers;
 pub mod names;
+mod pages;
 mod peers;
 mod refusal;
 mod request_id;

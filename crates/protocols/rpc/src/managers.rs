@@ -244,7 +244,8 @@ impl Managers {
     ) -> Result<(), Status> {
         let mut request = ListVolumesRequest { page_size: u32::MAX, ..filter };
         loop {
-            let page = self.cluster(async |mut client| client.list_volumes(request.clone()).await).await?;
+            let page =
+                self.cluster(async |client| crate::pages::volumes(client, request.clone()).await).await?;
             let page = page.into_inner();
             page.volumes.into_iter().filter(|volume| volume.id > request.after).for_each(&mut take);
             if page.next <= request.after {
