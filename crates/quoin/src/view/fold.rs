@@ -3,6 +3,9 @@
 /// Wraps a cell into lines of at most `width` columns. Longer words stay whole.
 pub(super) fn fold(cell: &str, width: usize) -> Vec<String> {
     const PLAIN: &str = "\u{1b}[0m";
+    if cell.len() <= width && !cell.starts_with(' ') {
+        return vec![cell.to_owned()];
+    }
     let (mut lines, mut line, mut colours) = (Vec::new(), String::new(), String::new());
     for word in cell.split(' ') {
         if !line.is_empty() && visible(&line) + 1 + visible(word) > width {

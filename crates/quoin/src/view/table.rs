@@ -37,7 +37,9 @@ fn table_within(
     };
     let mut widths = most(visible);
     let total = indent + widths.iter().map(|width| width + GAP).sum::<usize>() - GAP;
-    narrow(&mut widths, &most(longest_word), total.saturating_sub(columns));
+    if total > columns {
+        narrow(&mut widths, &most(longest_word), total - columns);
+    }
     let mut text = String::new();
     for line in &lines {
         let cells: Vec<_> = line.iter().zip(&widths).map(|(cell, width)| fold(cell, *width)).collect();

@@ -56,10 +56,11 @@ pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failu
         volumes.iter_mut().for_each(|volume| volume.segments.clear());
     }
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
-    let shapes: Vec<json::Volume> = volumes.iter().map(json::Volume::from).collect();
     let text = match volumes.is_empty() && (node.is_some() || !args.label.is_empty()) {
         true => "no volumes match\n".to_owned(),
         false => lists::volumes(&volumes, args.show_labels || !args.label.is_empty(), client.paint, 0),
     };
-    Ok(Report::new(text, serde_json::json!({ "volumes": shapes })))
+    // With thousands of volumes, JSON is too costly to build for nothing, or to copy as `Report::new` does.
+    let shapes: Option<Vec<_>> = client.is_json().then(|| volumes.iter().map(json::Volume::from).collect());
+    Ok(Report { text, json: serde_json::json!({ "volumes": shapes }) })
 }
