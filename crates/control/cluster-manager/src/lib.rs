@@ -24,6 +24,7 @@ mod problems;
 mod raft;
 mod recorded;
 mod remains;
+mod remark;
 mod safety;
 pub mod shared;
 mod stopping;

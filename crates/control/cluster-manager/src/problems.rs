@@ -16,6 +16,7 @@ pub use losses::advice;
 pub(crate) use triage::Triage;
 
 use crate::live::Presence;
+use crate::remark::Remark;
 use crate::safety;
 use crate::view::View;
 use quoin_api::v1;
@@ -35,7 +36,7 @@ enum Rank {
     Notable,
 }
 
-type Problem = (Rank, String);
+type Problem = (Rank, Remark);
 
 /// What a problem is about.
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +47,8 @@ enum Subject {
 }
 
 impl Subject {
-    fn has(self, (rank, text): Problem) -> Finding {
-        Finding { rank, subject: self, text }
+    fn has(self, (rank, remark): Problem) -> Finding {
+        Finding { rank, subject: self, remark }
     }
 }
 
@@ -55,8 +56,7 @@ impl Subject {
 struct Finding {
     rank: Rank,
     subject: Subject,
-    /// Commands are in backticks, as in all messages.
-    text: String,
+    remark: Remark,
 }
 
 impl Finding {
@@ -71,15 +71,8 @@ impl Finding {
             Subject::Volume(id) => (id.0, 0),
             Subject::Node(id) => (0, id.0),
         };
-        // The suggestion comes last, after anything that a member has said.
-        let command = self.text.rsplit('`').skip(1).step_by(2).find(|quoted| quoted.starts_with("quoin "));
-        v1::Finding {
-            rank: rank.into(),
-            volume,
-            node,
-            command: command.unwrap_or_default().to_owned(),
-            text: self.text,
-        }
+        let Remark { text, command } = self.remark;
+        v1::Finding { rank: rank.into(), volume, node, command, text }
     }
 }
 
@@ -113,7 +106,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     let endangered = suspects.iter().filter(|(rank, _)| *rank < Rank::Notable);
     let endangered: Vec<&Volume> = endangered.map(|(_, volume)| *volume).collect();
     let (mut found, volumes) = volumes::find(view, suspects, scope);
-    let notable = |texts: Vec<String>| of_cluster(texts.into_iter().map(|text| (Rank::Notable, text)));
+    let notable = |all: Vec<Remark>| of_cluster(all.into_iter().map(|remark| (Rank::Notable, remark)));
     found.extend(of_cluster([outage(view), no_nodes(view), old_managers(view)].into_iter().flatten()));
     found.extend(worst(keys::find(view), "keys", scope));
     found.extend(worst([nodes::find(view), useless::find(view)].concat(), "storage nodes", scope));
@@ -127,7 +120,9 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(worst(notable(view.standby_problems()), "standbys", scope));
     found.extend(worst(of_cluster(backups::find(view)), "backups", scope));
     let strangers = view.live.refused_strangers(view.state).into_iter();
-    found.extend(notable(strangers.map(|(who, why)| format!("{who} is refused: {why}")).collect()));
+    let refused =
+        strangers.map(|(who, why)| Remark::from_hint(&why).prefixed(&format!("{who} is refused: ")));
+    found.extend(notable(refused.collect()));
     found.sort_by_key(|finding| finding.rank);
     let healthy = found.iter().all(|finding| finding.rank == Rank::Notable);
     let verdict = safety::verdict(view, &triage, &endangered, healthy);
@@ -143,25 +138,25 @@ fn worst(mut found: Vec<Finding>, whose: &str, scope: Scope) -> Vec<Finding> {
         found.sort_by_key(|finding| finding.rank);
         let others = found.split_off(NAMED_MAX);
         let text = format!("{} more problems with {whose} are not shown", others.len());
-        found.push(Subject::Cluster.has((others[0].rank, text)));
+        found.push(Subject::Cluster.has((others[0].rank, text.into())));
     }
     found
 }
 
 /// What is wrong with a cluster manager. One that is not a member is no problem.
-fn manager(manager: &v1::Manager) -> Option<(Rank, String)> {
+fn manager(manager: &v1::Manager) -> Option<Problem> {
     let (id, address) = (manager.id, &manager.address);
     match manager.role() {
         v1::ManagerRole::Waiting => None,
         _ if !manager.reachable => {
-            Some((Rank::Endangered, format!("manager {id} ({address}) does not answer")))
+            Some((Rank::Endangered, format!("manager {id} ({address}) does not answer").into()))
         }
         v1::ManagerRole::Joining => Some((
             Rank::Endangered,
-            format!("manager {id} ({address}) is joining the cluster, and has no vote yet"),
+            format!("manager {id} ({address}) is joining the cluster, and has no vote yet").into(),
         )),
         _ if !manager.detail.is_empty() => {
-            Some((Rank::Endangered, format!("manager {id} ({address}): {}", manager.detail)))
+            Some((Rank::Endangered, format!("manager {id} ({address}): {}", manager.detail).into()))
         }
         _ => None,
     }
@@ -188,13 +183,13 @@ fn old_managers(view: &View<'_>) -> Option<Problem> {
         "not all cluster managers are upgraded: until they are, newer features are unavailable, such as {}",
         names.join(", ")
     );
-    (view.state.format() < Format::NEWEST).then_some((Rank::Notable, text))
+    (view.state.format() < Format::NEWEST).then_some((Rank::Notable, text.into()))
 }
 
 /// Without this, a cluster that can store nothing would have nothing wrong with it.
 fn no_nodes(view: &View<'_>) -> Option<Problem> {
     let has_none = view.state.nodes().keys().all(|node| view.presence(*node) == Presence::Unreachable);
-    has_none.then(|| (Rank::Endangered, "no storage node is online".to_owned()))
+    has_none.then(|| (Rank::Endangered, "no storage node is online".into()))
 }
 
 /// Nothing is rebuilt while too many machines are silent at once.
@@ -202,15 +197,16 @@ fn outage(view: &View<'_>) -> Option<Problem> {
     let Outage { silent, of, zone } = view.duties.repair.outage()?;
     let zone = zone.as_ref().map_or(String::new(), |zone| format!(", all of zone {zone} among them"));
     let text = format!(
-        "{silent} of {of} machines with storage nodes are silent{zone}: this looks like a network or power failure, so no copies are rebuilt; `quoin node remove` rebuilds those of a node that is gone for good"
+        "{silent} of {of} machines with storage nodes are silent{zone}: this looks like a network or power failure, so no copies are rebuilt; "
     );
-    Some((Rank::Endangered, text))
+    let after = " rebuilds those of a node that is gone for good";
+    Some((Rank::Endangered, Remark::suggest(&text, "quoin node remove", after)))
 }
 
 fn gateways(view: &View<'_>) -> Vec<Problem> {
     let gateways = view.live.gateways().iter().filter(|(_, report)| !report.left);
     let gone = gateways.filter(|(id, _)| view.live.gateway_presence(id) == Presence::Unreachable);
-    gone.map(|(id, _)| (Rank::Endangered, format!("gateway {id} no longer reports"))).collect()
+    gone.map(|(id, _)| (Rank::Endangered, format!("gateway {id} no longer reports").into())).collect()
 }
 
 #[cfg(test)]
@@ -227,7 +223,7 @@ mod tests {
             detail: "its disk is full".into(),
             ..v1::Manager::default()
         };
-        let (rank, text) = super::manager(&manager(v1::ManagerRole::Voter)).unwrap();
+        let (rank, Remark { text, .. }) = super::manager(&manager(v1::ManagerRole::Voter)).unwrap();
         assert_eq!((rank, text.as_str()), (Rank::Endangered, "manager 2 (m2:1): its disk is full"));
         assert_eq!(super::manager(&manager(v1::ManagerRole::Waiting)), None);
     }

@@ -18,6 +18,7 @@ use crate::drain;
 use crate::duties::Duties;
 use crate::live::{AttachmentReport, Health, Live, Presence};
 use crate::remains::Remains;
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{
@@ -194,11 +195,15 @@ impl View<'_> {
     }
 
     /// What a fence waits for before the former gateway counts as shut out.
-    pub(crate) fn fence_waits_for(&self, volume: &Volume) -> String {
+    pub(crate) fn fence_waits_for(&self, volume: &Volume) -> Remark {
         match self.live.attachment_report(volume) {
-            Some(report) if report.available => "its leases have not ended yet".to_owned(),
-            Some(report) if !report.detail.is_empty() => report.detail.clone(),
-            _ => "that needs a running gateway and a majority of the copies; if they are lost for good, `quoin status` says what can be done".to_owned(),
+            Some(report) if report.available => "its leases have not ended yet".into(),
+            Some(report) if !report.detail.is_empty() => report.detail.as_str().into(),
+            _ => Remark::suggest(
+                "that needs a running gateway and a majority of the copies; if they are lost for good, ",
+                "quoin status",
+                " says what can be done",
+            ),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::{Problem, Rank};
 use crate::live::{MoverReport, Reach};
+use crate::remark::Remark;
 use crate::view::View;
 use crate::view::backups::can_do;
 use quoin_cluster::backups::{Job, JobStage, Task};
@@ -17,10 +18,10 @@ pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
     let is_notable = |job: &&Job| job.failures > 0 || !(job.task.is_routine() || is_brief(job));
     let pending = view.state.backups().pending().filter(is_notable);
     let troubles = movers(view).into_iter().chain(failed(view)).chain(view.series_problems());
-    troubles.chain(pending.map(|job| progress(view, job))).map(|text| (Rank::Notable, text)).collect()
+    troubles.chain(pending.map(|job| progress(view, job))).map(|remark| (Rank::Notable, remark)).collect()
 }
 
-fn movers(view: &View<'_>) -> BTreeSet<String> {
+fn movers(view: &View<'_>) -> BTreeSet<Remark> {
     let mut found = BTreeSet::new();
     for mover in view.live.movers().values() {
         let name = &mover.name;
@@ -28,27 +29,28 @@ fn movers(view: &View<'_>) -> BTreeSet<String> {
             found.extend(lingering_keys(mover));
             for (repository, reach) in &mover.repositories {
                 if let Reach::Failed(why) = reach {
-                    found.insert(format!("mover {name} cannot use repository {repository}: {why}"));
+                    found.insert(format!("mover {name} cannot use repository {repository}: {why}").into());
                 }
             }
         } else if view.live.is_mover_shown(mover) {
-            found.insert(format!("mover {name} no longer reports"));
+            found.insert(format!("mover {name} no longer reports").into());
         }
     }
     found
 }
 
 /// The key files that were removed from a mover's repositories, but still open them.
-fn lingering_keys(mover: &MoverReport) -> Vec<String> {
+fn lingering_keys(mover: &MoverReport) -> Vec<Remark> {
     let mut found = Vec::new();
     for ((id, ..), sighting) in &mover.sightings {
         for key in &sighting.lingering_keys {
             let named = mover.repositories.iter().find(|(_, reach)| **reach == Reach::Open(*id));
             found.extend(named.map(|(repository, _)| {
-                format!(
+                let text = format!(
                     "key {key} was removed from repository {repository}, but still opens it: give the new key to the \
-                     movers of all sites, and repeat `quoin backup key remove`"
-                )
+                     movers of all sites, and repeat "
+                );
+                Remark::suggest(&text, "quoin backup key remove", "")
             }));
         }
     }
@@ -56,7 +58,7 @@ fn lingering_keys(mover: &MoverReport) -> Vec<String> {
 }
 
 /// The volumes whose last backup has failed.
-fn failed(view: &View<'_>) -> Vec<String> {
+fn failed(view: &View<'_>) -> Vec<Remark> {
     let mut seen = BTreeSet::new();
     let backups = view.state.backups().ended().rev().filter(|job| matches!(job.task, Task::BackUp { .. }));
     let last = backups.filter(|job| job.stage != JobStage::Cancelled && seen.insert(job.series()));
@@ -66,14 +68,14 @@ fn failed(view: &View<'_>) -> Vec<String> {
     last.filter(|job| job.stage == JobStage::Failed && view.state.living(job.volume_id).is_ok())
         .map(|job| {
             let hint = if job.hint.is_empty() { String::new() } else { format!("; {}", job.hint) };
-            format!("{} has failed: {}{hint}", job.title(), job.trouble)
+            Remark::from_hint(&hint).prefixed(&format!("{} has failed: {}", job.title(), job.trouble))
         })
         .collect()
 }
 
-fn progress(view: &View<'_>, job: &Job) -> String {
+fn progress(view: &View<'_>, job: &Job) -> Remark {
     let status = view.backup_job(job);
-    let mut text = format!("{} {}", job.title(), status.detail);
+    let Remark { mut text, command } = view.activity(job).prefixed(&format!("{} ", job.title()));
     let percent = (u128::from(status.done_bytes) * 100).checked_div(u128::from(status.total_bytes));
     if let Some(percent) = percent.filter(|_| job.attempt.is_some()) {
         text += &format!(", {percent} % done");
@@ -81,5 +83,5 @@ fn progress(view: &View<'_>, job: &Job) -> String {
     if job.failures > 0 {
         text += &format!("; the last attempt has failed: {}", job.trouble);
     }
-    text
+    Remark { text, command }
 }

@@ -42,7 +42,7 @@ pub(super) fn slow(view: &View<'_>) -> Option<Problem> {
         "storage node {}: the disk cannot keep up with what is written, so writes are slowed down",
         first_few(&slow)
     );
-    Some((Rank::Notable, text))
+    Some((Rank::Notable, text.into()))
 }
 
 /// One line about all disks that are nearly full and one about those that are filling up, before anybody has to wait for space.
@@ -59,7 +59,7 @@ pub(super) fn filling(view: &View<'_>) -> impl Iterator<Item = Problem> {
         });
         let named: Vec<String> = named.collect();
         let text = format!("{what}: {}; add storage nodes, or delete what is not needed", first_few(&named));
-        (!named.is_empty()).then_some((Rank::Notable, text))
+        (!named.is_empty()).then_some((Rank::Notable, text.into()))
     })
 }
 
@@ -72,7 +72,7 @@ pub(super) fn at_limit(view: &View<'_>) -> Option<Problem> {
         "storage nodes take no more copies: {}; raise that limit and restart them, add storage nodes, or delete volumes",
         first_few(&named)
     );
-    (!named.is_empty()).then_some((Rank::Notable, text))
+    (!named.is_empty()).then_some((Rank::Notable, text.into()))
 }
 
 /// How full a disk is, if that is worth mentioning. A full one is a problem of its own.

@@ -26,14 +26,14 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     }
     for (key, (first, (gateway, error), count)) in missing {
         let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-        // A gateway's words must not pass for a suggested command.
+        // The console shows what is in backticks as a command.
         let error = error.replace('`', "'");
         let text = format!(
             "no gateway can use key {key}, so volume {}{others} cannot be opened: give the gateways your copy of it. \
              Gateway {gateway} says: {error}",
             first.name
         );
-        found.push(Subject::Volume(first.id).has((Rank::Endangered, text)));
+        found.push(Subject::Volume(first.id).has((Rank::Endangered, text.into())));
     }
     found
 }

@@ -28,5 +28,5 @@ pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
         format!("gateway {gateway} is too old to enforce the limits of {}: upgrade it", first_few(&names))
     };
     let held = (!held.is_empty()).then(|| format!("limits hold back the clients of {}", first_few(&held)));
-    ignored.into_iter().map(too_old).chain(held).map(|text| (Rank::Notable, text)).collect()
+    ignored.into_iter().map(too_old).chain(held).map(|text| (Rank::Notable, text.into())).collect()
 }

@@ -2,6 +2,7 @@
 
 use super::{Finding, Problem, Rank, Subject, disks, in_words};
 use crate::live::NodeReport;
+use crate::remark::Remark;
 use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::Node;
@@ -25,47 +26,50 @@ fn of_node(view: &View<'_>, node: &Node) -> Vec<Problem> {
             let expected = view.maintenance(node).map_or(String::new(), |left| {
                 format!("; its announced maintenance ends in {}", in_words(left))
             });
-            found.push((rank, format!("storage node {name} ({address}) {detail}{expected}{outlook}")));
+            let absence = format!("storage node {name} ({address}) {detail}{expected}");
+            found.push((rank, outlook.prefixed(&absence)));
         }
         v1::NodeHealth::Faulty => {
             let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
-            let outlook = if rank == Rank::Notable { "; no volume needs it" } else { &outlook };
-            found.push((rank, format!("storage node {} {}{outlook}", node.name, message.detail)));
+            let outlook = if rank == Rank::Notable { Remark::from("; no volume needs it") } else { outlook };
+            found.push((rank, outlook.prefixed(&format!("storage node {} {}", node.name, message.detail))));
         }
         v1::NodeHealth::Refused => {
-            found.push((
-                Rank::Endangered,
-                format!("storage node {} is refused: {}", node.name, message.detail),
-            ));
+            let why = Remark::from_hint(&message.detail);
+            found.push((Rank::Endangered, why.prefixed(&format!("storage node {} is refused: ", node.name))));
         }
         v1::NodeHealth::Online if !message.detail.is_empty() => {
-            found.push((Rank::Endangered, format!("storage node {}: {}", node.name, message.detail)));
+            found.push((Rank::Endangered, format!("storage node {}: {}", node.name, message.detail).into()));
         }
         v1::NodeHealth::Online if view.live.is_node_new(node) => {
             let text = format!("storage node {} has just come online: its copies may be behind", node.name);
-            found.push((Rank::Endangered, text));
+            found.push((Rank::Endangered, text.into()));
         }
         v1::NodeHealth::Online | v1::NodeHealth::Unspecified => {}
     }
-    found.extend(disks::damage(&message).map(|text| (Rank::Endangered, text)));
+    found.extend(disks::damage(&message).map(|text| (Rank::Endangered, text.into())));
     if !message.filesystem_full && view.live.node_report(node).is_some_and(NodeReport::is_full) {
         found.push((
             Rank::Endangered,
-            format!("storage node {} is full: writes to new places wait or fail", node.name),
+            format!("storage node {} is full: writes to new places wait or fail", node.name).into(),
         ));
     }
-    found.extend(disks::full_filesystem(&message).map(|text| (Rank::Endangered, text)));
-    found.extend(closed(&message).map(|text| (Rank::Notable, text)));
+    found.extend(disks::full_filesystem(&message).map(|text| (Rank::Endangered, text.into())));
+    found.extend(closed(&message).map(|remark| (Rank::Notable, remark)));
     found
 }
 
 /// A node that gets no new copies, so that nobody forgets it.
-fn closed(node: &v1::Node) -> Option<String> {
+fn closed(node: &v1::Node) -> Option<Remark> {
     let name = &node.name;
     let Some(drain) = &node.drain else {
         let is_cordoned = node.mode() == v1::NodeMode::Cordoned;
         return is_cordoned.then(|| {
-            format!("storage node {name} is cordoned and gets no new copies; `quoin node uncordon {name}` undoes that")
+            Remark::suggest(
+                &format!("storage node {name} is cordoned and gets no new copies; "),
+                &format!("quoin node uncordon {name}"),
+                " undoes that",
+            )
         });
     };
     let left = match drain.copies {
@@ -74,38 +78,51 @@ fn closed(node: &v1::Node) -> Option<String> {
     };
     Some(match (drain.copies, drain.detail.as_str()) {
         (0, _) if node.health() == v1::NodeHealth::Online => {
-            format!("storage node {name} is drained: it can be removed, or get a new disk")
+            format!("storage node {name} is drained: it can be removed, or get a new disk").into()
         }
         (0, _) => return None,
-        (_, "") => format!("storage node {name} is being drained, {left}"),
-        (_, held) => format!("storage node {name} is being drained, {left}; {held}"),
+        (_, "") => format!("storage node {name} is being drained, {left}").into(),
+        (_, held) => {
+            Remark::from_hint(held).prefixed(&format!("storage node {name} is being drained, {left}; "))
+        }
     })
 }
 
 /// What happens to an absent node's copies, in words that follow the reason of its absence. A lost node that nobody
 /// needs is no danger.
-pub(super) fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
-    let text = match outlook {
-        None => return (Rank::Endangered, String::new()),
+pub(super) fn outlook(name: &str, outlook: Option<Outlook>) -> Problem {
+    let remark: Remark = match outlook {
+        None => return (Rank::Endangered, Remark::default()),
         Some(Outlook::Empty) => {
-            return (Rank::Notable, format!("; no volume needs it: `quoin node remove {name}` removes it"));
+            return (
+                Rank::Notable,
+                Remark::suggest(
+                    "; no volume needs it: ",
+                    &format!("quoin node remove {name}"),
+                    " removes it",
+                ),
+            );
         }
         Some(Outlook::Waits(left)) => {
-            format!("its copies will be rebuilt elsewhere in {}", in_words(left))
+            format!("its copies will be rebuilt elsewhere in {}", in_words(left)).into()
         }
-        Some(Outlook::Rebuilding) => "its copies are being rebuilt elsewhere".to_owned(),
-        Some(Outlook::Paused) => {
-            "some new copies did not work, and will be tried again later; `quoin events` says why".to_owned()
-        }
-        Some(Outlook::NoGateway) => "no gateway is online to rebuild its copies".to_owned(),
+        Some(Outlook::Rebuilding) => "its copies are being rebuilt elsewhere".into(),
+        Some(Outlook::Paused) => Remark::suggest(
+            "some new copies did not work, and will be tried again later; ",
+            "quoin events",
+            " says why",
+        ),
+        Some(Outlook::NoGateway) => "no gateway is online to rebuild its copies".into(),
         Some(Outlook::NoMajority) => {
-            "some of its copies cannot be rebuilt, because too few other copies work".to_owned()
+            "some of its copies cannot be rebuilt, because too few other copies work".into()
         }
-        Some(Outlook::NoRoom) => format!(
-            "no other machine can take its copies; if its disk is lost, `quoin disk replace {name}` refills a new one"
+        Some(Outlook::NoRoom) => Remark::suggest(
+            "no other machine can take its copies; if its disk is lost, ",
+            &format!("quoin disk replace {name}"),
+            " refills a new one",
         ),
     };
-    (Rank::Endangered, format!("; {text}"))
+    (Rank::Endangered, remark.prefixed("; "))
 }
 
 #[cfg(test)]
@@ -116,7 +133,8 @@ mod tests {
     #[test]
     fn only_a_lost_node_that_nobody_needs_is_no_danger() {
         let told = |told| outlook("node-2", Some(told));
-        let (rank, text) = told(Outlook::Empty);
+        let (rank, Remark { text, command }) = told(Outlook::Empty);
+        assert_eq!(command, "quoin node remove node-2");
         assert!(rank == Rank::Notable && text.contains("`quoin node remove node-2`"), "{text}");
         for (told_of, words) in [
             (Outlook::Waits(Duration::from_secs(599)), "in 10 minutes"),
@@ -124,10 +142,10 @@ mod tests {
             (Outlook::Rebuilding, "are being rebuilt"),
             (Outlook::NoRoom, "no other machine can take"),
         ] {
-            let (rank, text) = told(told_of);
+            let (rank, Remark { text, .. }) = told(told_of);
             assert!(rank == Rank::Endangered && text.contains(words), "{text}");
         }
-        assert_eq!(outlook("node-2", None), (Rank::Endangered, String::new()));
+        assert_eq!(outlook("node-2", None), (Rank::Endangered, Remark::default()));
     }
 
     #[test]
@@ -141,11 +159,14 @@ mod tests {
         };
         let drained = |copies, detail: &str| {
             let drain = v1::NodeDrain { copies, detail: detail.into(), ..Default::default() };
-            closed(&node(v1::NodeMode::Draining, Some(drain))).unwrap()
+            closed(&node(v1::NodeMode::Draining, Some(drain))).unwrap().text
         };
         assert_eq!(closed(&node(v1::NodeMode::Open, None)), None);
         assert!(
-            closed(&node(v1::NodeMode::Cordoned, None)).unwrap().contains("`quoin node uncordon node-2`")
+            closed(&node(v1::NodeMode::Cordoned, None))
+                .unwrap()
+                .text
+                .contains("`quoin node uncordon node-2`")
         );
         assert!(drained(0, "").contains("can be removed"));
         assert!(drained(3, "").ends_with("3 copies are left"));

@@ -23,13 +23,13 @@ pub(super) fn find(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Op
     }
     let name = &volume.name;
     if !message.source_trouble.is_empty() {
-        return Some((Rank::Stalled, format!("volume {name}: {}", message.source_trouble)));
+        return Some((Rank::Stalled, view.source_trouble(volume)?.prefixed(&format!("volume {name}: "))));
     }
     if volume.rollback.is_some() {
         let why = view.fence_waits_for(volume);
         return Some((
             Rank::Notable,
-            format!("volume {name} admits no clients until its rollback has begun: {why}"),
+            why.prefixed(&format!("volume {name} admits no clients until its rollback has begun: ")),
         ));
     }
     let v1::Fill { done_bytes, total_bytes, detail } = message.fill.as_ref()?;
@@ -43,5 +43,5 @@ pub(super) fn find(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Op
     if volume.restoring().is_some() {
         text += "; until it is full, it gets no snapshots or backups";
     }
-    Some((Rank::Notable, text))
+    Some((Rank::Notable, text.into()))
 }

@@ -3,6 +3,7 @@
 use super::nodes::outlook;
 use super::{Finding, Rank, Subject, in_words};
 use crate::duties::Trouble;
+use crate::remark::Remark;
 use crate::view::View;
 use quoin_cluster::planner::repair::Outlook;
 use quoin_types::{NodeId, VolumeId};
@@ -22,10 +23,10 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     let nodes = view.state.nodes().values();
     let nodes = nodes.filter(|node| node.health.is_online() && view.fault_of(node).is_none());
     let of_node = nodes.filter_map(|node| {
-        let (rank, text) = match (worst.get(&node.id), view.duties.repair.outlook_while_working(node.id)) {
+        let (rank, remark) = match (worst.get(&node.id), view.duties.repair.outlook_while_working(node.id)) {
             (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, &node.name, *count, trouble)),
-            (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being rebuilt".to_owned()),
-            (None, blocked @ Some(_)) => (Rank::Endangered, format!("it has lost copies{}", outlook(&node.name, blocked).1)),
+            (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being rebuilt".into()),
+            (None, blocked @ Some(_)) => (Rank::Endangered, outlook(&node.name, blocked).1.prefixed("it has lost copies")),
             (None, None) => {
                 let setback = view.duties.setbacks.on(node.id)?;
                 let text = format!(
@@ -33,24 +34,24 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
                     volume(view, setback.volume),
                     setback.cause
                 );
-                (Rank::Notable, text)
+                (Rank::Notable, text.into())
             }
         };
-        Some(Subject::Node(node.id).has((rank, format!("storage node {}: {text}", node.name))))
+        Some(Subject::Node(node.id).has((rank, remark.prefixed(&format!("storage node {}: ", node.name)))))
     });
     of_node.collect()
 }
 
-fn troubled(view: &View<'_>, node: &str, count: usize, trouble: &Trouble) -> String {
+fn troubled(view: &View<'_>, node: &str, count: usize, trouble: &Trouble) -> Remark {
     let (volume, time) = (volume(view, trouble.segment.volume), in_words(trouble.idle));
     let left = trouble.limit.saturating_sub(trouble.idle);
     let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
         (true, true) => ("copy", outlook(node, view.duties.repair.outlook(trouble.node)).1),
-        (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left))),
-        (false, _) => ("new copy", format!("; it will be cancelled in {}", in_words(left))),
+        (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left)).into()),
+        (false, _) => ("new copy", format!("; it will be cancelled in {}", in_words(left)).into()),
     };
     let others = if count > 1 { format!(", like {} more of its copies", count - 1) } else { String::new() };
-    format!("its {what} of {volume} has been unusable for {time}{others} ({}){next}", trouble.cause)
+    next.prefixed(&format!("its {what} of {volume} has been unusable for {time}{others} ({})", trouble.cause))
 }
 
 fn volume(view: &View<'_>, id: VolumeId) -> String {

@@ -3,6 +3,7 @@
 use super::{Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, losses, sources};
 use crate::excluded::first_few;
 use crate::live::Presence;
+use crate::remark::Remark;
 use crate::view::{View, awaited};
 use quoin_api::v1;
 use quoin_cluster::majority::{Tally, halves};
@@ -42,7 +43,7 @@ pub(super) fn find<'a>(
     }
     if others > 0 {
         let text = format!("up to {others} more of the {} volumes have problems", view.state.volumes().len());
-        found.push(Subject::Cluster.has((rank_of_others.max(Rank::Endangered), text)));
+        found.push(Subject::Cluster.has((rank_of_others.max(Rank::Endangered), text.into())));
     }
     (found, named)
 }
@@ -65,7 +66,10 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Prob
 
 fn fencing(view: &View<'_>, volume: &Volume) -> Option<Problem> {
     let (gateway, why) = (volume.access.fencing()?, view.fence_waits_for(volume));
-    Some((Rank::Notable, format!("volume {} is being taken from gateway {gateway}: {why}", volume.name)))
+    Some((
+        Rank::Notable,
+        why.prefixed(&format!("volume {} is being taken from gateway {gateway}: ", volume.name)),
+    ))
 }
 
 /// One line per volume, about the segment that has lost the most. In a joint configuration, the former and the next
@@ -91,7 +95,7 @@ fn missing_replicas(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
     let (copies, are) = (copies(of), if lost == 1 { "is" } else { "are" });
     let text =
         format!("volume {}: {lost} of {copies} {are} missing ({}): {consequence}", message.name, reasons);
-    Some((rank, text))
+    Some((rank, text.into()))
 }
 
 /// One line per volume with copies that are catching up, or whose state is unknown.
@@ -101,13 +105,13 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
         let text = format!(
             "volume {name}: its last gateway did not detach cleanly, and its copies have not been checked yet"
         );
-        return volume.dirty.then_some((Rank::Endangered, text));
+        return volume.dirty.then_some((Rank::Endangered, text.into()));
     };
     if let Some(gateway) = message.silent_gateway() {
         let text = format!(
             "volume {name}: it is not known whether clients can use it, because gateway {gateway} no longer reports"
         );
-        return Some((Rank::Endangered, text));
+        return Some((Rank::Endangered, text.into()));
     }
     let voters = message.segments.iter().flat_map(|segment| &segment.replicas);
     let voters = voters
@@ -122,14 +126,14 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
     }
     if !catching_up.is_empty() {
         let text = format!("volume {name}: its copies on {} are catching up", names(view, &catching_up));
-        return Some((Rank::Endangered, text));
+        return Some((Rank::Endangered, text.into()));
     }
     let what = match view.live.attachment_report(volume) {
         Some(report) if !report.available => "cannot check its copies without a majority",
         _ => "has not reported on its copies yet",
     };
     let text = format!("volume {name}: gateway {} {what}", attachment.gateway);
-    is_unknown.then_some((Rank::Endangered, text))
+    is_unknown.then_some((Rank::Endangered, text.into()))
 }
 
 /// One line per volume with several copies of a segment on one machine.
@@ -147,11 +151,10 @@ fn on_one_machine(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Opt
     let (is_needed, together, of) =
         worst.max_by_key(|(is_needed, together, _)| (*is_needed, together.len()))?;
     let (name, count) = (&message.name, together.len());
-    let text = format!(
-        "volume {name}: {count} of {of} copies are on one machine ({}); `quoin volume spread {name}` moves them apart",
-        names(view, &together)
-    );
-    Some((if is_needed { Rank::Endangered } else { Rank::Notable }, text))
+    let text =
+        format!("volume {name}: {count} of {of} copies are on one machine ({}); ", names(view, &together));
+    let remark = Remark::suggest(&text, &format!("quoin volume spread {name}"), " moves them apart");
+    Some((if is_needed { Rank::Endangered } else { Rank::Notable }, remark))
 }
 
 fn names(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
@@ -171,22 +174,24 @@ fn too_few(view: &View<'_>, volume: &Volume) -> Option<Problem> {
     let there: BTreeSet<NodeId> = there.iter().map(|copy| copy.node).collect();
     let away = away.iter().filter(|copy| copy.reason == quoin_cluster::Reason::Outdated);
     let away: BTreeSet<NodeId> = away.map(|copy| copy.node).collect();
-    let outlook = if volume.segments.iter().any(|segment| segment.automatic_change().is_some()) {
-        "a new copy is being filled".to_owned()
+    let outlook: Remark = if volume.segments.iter().any(|segment| segment.automatic_change().is_some()) {
+        "a new copy is being filled".into()
     } else if !there.is_empty() {
-        format!("the outdated copy on {} has to catch up", names(view, &there))
+        format!("the outdated copy on {} has to catch up", names(view, &there)).into()
     } else if !away.is_empty() {
         format!(
             "the outdated copy on {} catches up when its node is back, or is rebuilt elsewhere after `replace_after` if a machine can take it",
             names(view, &away)
-        )
+        ).into()
     } else if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
-        "a new copy is made as soon as a machine can take it".to_owned()
+        "a new copy is made as soon as a machine can take it".into()
     } else {
-        format!("`quoin volume set-copies {name} {wanted}` adds the missing ones")
+        Remark::suggest("", &format!("quoin volume set-copies {name} {wanted}"), " adds the missing ones")
     };
-    let text = format!("volume {name}: it has {fewest} of {wanted} copies; {outlook}");
-    Some((Rank::Endangered, text))
+    Some((
+        Rank::Endangered,
+        outlook.prefixed(&format!("volume {name}: it has {fewest} of {wanted} copies; ")),
+    ))
 }
 
 /// Where replicas are lost: `node-2, node-3 unreachable`, or `on node-4` if the node is online and only its replica is
@@ -209,7 +214,7 @@ fn unavailable(volume: &v1::Volume) -> Option<Problem> {
         return None;
     }
     let detail = if attachment.detail.is_empty() { "no reason given" } else { &attachment.detail };
-    Some((Rank::Stalled, format!("volume {} is not available: {detail}", volume.name)))
+    Some((Rank::Stalled, format!("volume {} is not available: {detail}", volume.name).into()))
 }
 
 fn lossy(volume: &Volume) -> Option<Problem> {
@@ -218,7 +223,7 @@ fn lossy(volume: &Volume) -> Option<Problem> {
         "volume {}: writes that were never flushed may be missing after a power failure before epoch {}",
         volume.name, attachment.epoch
     );
-    Some((Rank::Notable, text))
+    Some((Rank::Notable, text.into()))
 }
 
 fn creating(view: &View<'_>, volume: &Volume) -> Option<Problem> {
@@ -229,6 +234,7 @@ fn creating(view: &View<'_>, volume: &Volume) -> Option<Problem> {
     let rank = if volume.stage() == VolumeStage::Ready { Rank::Notable } else { Rank::Endangered };
     Some((
         rank,
-        format!("volume {}: waiting for {} to create {}", volume.name, names(view, &nodes), copies(count)),
+        format!("volume {}: waiting for {} to create {}", volume.name, names(view, &nodes), copies(count))
+            .into(),
     ))
 }

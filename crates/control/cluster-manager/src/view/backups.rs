@@ -3,6 +3,7 @@
 use super::{View, cluster_id};
 use crate::live::{MoverReport, Reach};
 use crate::member::Refused;
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::backups::{Job, JobStage, RepositoryId};
 use quoin_cluster::codec::Codec;
@@ -74,38 +75,40 @@ impl View<'_> {
         });
         v1::BackupJobStatus {
             job: Some(job.to_message()),
-            detail: self.activity(job),
+            detail: self.activity(job).text,
             done_bytes: done_bytes.unwrap_or(0),
             total_bytes: subject(self.state, job).map_or(0, |(_, snapshot)| snapshot.size_bytes),
         }
     }
 
     /// What a job does now, in words that follow its title.
-    fn activity(&self, job: &Job) -> String {
+    pub(crate) fn activity(&self, job: &Job) -> Remark {
         match &job.attempt {
-            _ if job.stage != JobStage::Pending => String::new(),
+            _ if job.stage != JobStage::Pending => Remark::default(),
             Some(attempt) => {
                 let mover = self.live.movers().get(&attempt.instance);
                 match mover.and_then(|mover| mover.stalled.get(&attempt.number)) {
                     Some(time) => {
-                        format!("has made no progress on mover {} for {}", attempt.mover, human(*time))
+                        format!("has made no progress on mover {} for {}", attempt.mover, human(*time)).into()
                     }
-                    None => format!("runs on mover {}", attempt.mover),
+                    None => format!("runs on mover {}", attempt.mover).into(),
                 }
             }
-            None if awaits_snapshot(self.state, job) => "waits for its snapshot".to_owned(),
+            None if awaits_snapshot(self.state, job) => "waits for its snapshot".into(),
             None if !self.live.online_movers().any(|(_, mover)| can_do(mover, job)) => {
                 if self.is_replaced(&job.repository, job.repository_id) {
                     let id = job.id;
-                    format!(
-                        "waits for an earlier repository of that name; `quoin backup cancel {id}` gives it up"
+                    Remark::suggest(
+                        "waits for an earlier repository of that name; ",
+                        &format!("quoin backup cancel {id}"),
+                        " gives it up",
                     )
                 } else {
-                    "waits for a mover that can reach the repository".to_owned()
+                    "waits for a mover that can reach the repository".into()
                 }
             }
-            None if job.failures > 0 => "waits to be tried again".to_owned(),
-            None => "waits for its turn".to_owned(),
+            None if job.failures > 0 => "waits to be tried again".into(),
+            None => "waits for its turn".into(),
         }
     }
 

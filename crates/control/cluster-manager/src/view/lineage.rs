@@ -1,6 +1,7 @@
 //! What people are told about a volume's source, and about the volumes that need its snapshots.
 
 use super::View;
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::{Segment, Source, Volume};
 
@@ -10,6 +11,15 @@ const DEPENDENTS_MAX: usize = 16;
 /// The segments of a volume that a source of it covers.
 pub(crate) fn inherited(source: Source, from: &Volume) -> impl Iterator<Item = &Segment> {
     from.segments.iter().take(source.size_bytes.div_ceil(from.segment_bytes) as usize)
+}
+
+/// Suggests that a volume gives up a source that is lost.
+pub(super) fn forget_source(volume: &Volume, why: &str) -> Remark {
+    Remark::suggest(
+        why,
+        &format!("quoin volume set {} --forget-source", volume.name),
+        " continues without it",
+    )
 }
 
 impl View<'_> {
@@ -25,7 +35,7 @@ impl View<'_> {
         let Some(source) = volume.source else { return };
         let backup = volume.restoring().map(|restore| restore.backup.to_string());
         message.source_name = backup.or_else(|| self.source_name(&source)).unwrap_or_default();
-        message.source_trouble = self.source_trouble(volume).unwrap_or_default();
+        message.source_trouble = self.source_trouble(volume).unwrap_or_default().text;
         message.temporary = volume.is_temporary();
         message.fill = volume.is_filling().then(|| self.fill(volume));
     }
@@ -55,12 +65,9 @@ impl View<'_> {
     }
 
     /// Why some of what a volume inherits cannot be read, in words; `None` if all of it can.
-    pub(crate) fn source_trouble(&self, volume: &Volume) -> Option<String> {
+    pub(crate) fn source_trouble(&self, volume: &Volume) -> Option<Remark> {
         if !self.state.is_whole(volume.source) {
-            return Some(format!(
-                "its source is lost, at least in part; `quoin volume set {} --forget-source` continues without it",
-                volume.name
-            ));
+            return Some(forget_source(volume, "its source is lost, at least in part; "));
         }
         if let Some(restore) = volume.restoring() {
             return self.restore_trouble(volume, restore);
@@ -76,7 +83,7 @@ impl View<'_> {
             let name = self.source_name(&source).filter(|_| inherited(source, from).any(is_away))?;
             Some(format!(
                 "no copy of a part of its source {name} is online: what is inherited from there has to wait"
-            ))
+            ).into())
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use super::View;
 use crate::duties::{Delay, Findings};
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::planner::policies::Obstacle;
@@ -24,7 +25,7 @@ impl View<'_> {
     fn status_of(&self, findings: &Findings) -> v1::PolicyStatus {
         let late = findings.named.iter().map(|(volume, delay)| v1::LateVolume {
             name: self.name_of(*volume),
-            detail: self.delay_in_words(*delay),
+            detail: self.delay_in_words(*delay).text,
         });
         v1::PolicyStatus {
             volumes: findings.volumes,
@@ -36,17 +37,19 @@ impl View<'_> {
     }
 
     /// What is wrong with policies, and with the labels that name them.
-    pub(crate) fn policy_problems(&self) -> Vec<String> {
+    pub(crate) fn policy_problems(&self) -> Vec<Remark> {
         let Some(survey) = self.duties.policies.survey() else { return Vec::new() };
         let late = survey.policies.iter().filter_map(|(name, findings)| self.lateness(name, findings));
         let idle = survey.idle_labels.iter().map(|(name, volume)| {
             let (volume, label) = (self.name_of(*volume), policy::label(name));
             if self.state.policies().contains_key(name) {
                 format!("the label {label} of volume {volume} has no effect: its value must be true or false")
+                    .into()
             } else {
-                format!(
-                    "volume {volume} asks for policy {name}, which does not exist: create it with `quoin policy set`, \
-                     or remove the label {label}"
+                Remark::suggest(
+                    &format!("volume {volume} asks for policy {name}, which does not exist: create it with "),
+                    "quoin policy set",
+                    &format!(", or remove the label {label}"),
                 )
             }
         });
@@ -54,26 +57,31 @@ impl View<'_> {
     }
 
     /// Says that a policy is late, and why.
-    pub(crate) fn lateness(&self, policy: &str, findings: &Findings) -> Option<String> {
+    pub(crate) fn lateness(&self, policy: &str, findings: &Findings) -> Option<Remark> {
         let (volume, delay) = findings.named.first()?;
         let (volume, why) = (self.name_of(*volume), self.delay_in_words(*delay));
-        Some(match findings.late {
-            1 => format!("policy {policy} is late for volume {volume}: {why}"),
-            late => format!("policy {policy} is late for {late} volumes, such as {volume}: {why}"),
-        })
+        let what = match findings.late {
+            1 => format!("policy {policy} is late for volume {volume}: "),
+            late => format!("policy {policy} is late for {late} volumes, such as {volume}: "),
+        };
+        Some(why.prefixed(&what))
     }
 
     fn name_of(&self, volume: VolumeId) -> String {
         self.state.volumes().get(&volume).map_or_else(|| volume.to_string(), |volume| volume.name.clone())
     }
 
-    fn delay_in_words(&self, delay: Delay) -> String {
+    fn delay_in_words(&self, delay: Delay) -> Remark {
         match delay {
             Delay::Queued => {
                 "it waits for other volumes; a longer interval, or no `--at`, spreads the work".into()
             }
             Delay::Taking => "its snapshot needs a gateway and a majority of the copies".into(),
-            Delay::Failed => "its snapshot was cancelled, and will be tried again; see `quoin events`".into(),
+            Delay::Failed => Remark::suggest(
+                "its snapshot was cancelled, and will be tried again; see ",
+                "quoin events",
+                "",
+            ),
             Delay::Blocked(Obstacle::Creating) => "some copies have not been created yet".into(),
             Delay::Blocked(Obstacle::SourceLost) => {
                 "a volume that has lost its source takes no snapshots".into()
@@ -83,27 +91,36 @@ impl View<'_> {
             Delay::Blocked(Obstacle::Rekeying) => "it is still being encrypted with its own key".into(),
             Delay::Blocked(Obstacle::TooMany) => {
                 format!("it has more than {KEPT_MAX} snapshots; delete some, or let policies keep fewer")
+                    .into()
             }
-            Delay::GroupTooLarge => format!("a group has at most {GROUP_MEMBERS_MAX} volumes"),
+            Delay::GroupTooLarge => format!("a group has at most {GROUP_MEMBERS_MAX} volumes").into(),
             Delay::ManagersFull => "too few cluster managers have free disk space".into(),
             Delay::NoGateway => "no gateway is online".into(),
-            Delay::Uploading => {
-                "its last backup is not complete, and further runs are skipped; see `quoin backup jobs`"
-                    .into()
-            }
-            Delay::BackupFailed => {
-                "its last backup has failed, and will be tried again; see `quoin events`".into()
-            }
-            Delay::GroupIncomplete => {
-                "a backup in its group keeps failing, and is tried again at the next run; see `quoin events`"
-                    .into()
-            }
-            Delay::NoMover => "no mover can use the policy's repository; `quoin backup list` says why".into(),
+            Delay::Uploading => Remark::suggest(
+                "its last backup is not complete, and further runs are skipped; see ",
+                "quoin backup jobs",
+                "",
+            ),
+            Delay::BackupFailed => Remark::suggest(
+                "its last backup has failed, and will be tried again; see ",
+                "quoin events",
+                "",
+            ),
+            Delay::GroupIncomplete => Remark::suggest(
+                "a backup in its group keeps failing, and is tried again at the next run; see ",
+                "quoin events",
+                "",
+            ),
+            Delay::NoMover => Remark::suggest(
+                "no mover can use the policy's repository; ",
+                "quoin backup list",
+                " says why",
+            ),
             Delay::MoversBusy => {
                 "too many backup jobs are pending; add movers, or choose a longer interval".into()
             }
             Delay::NodeMemory(node) => {
-                format!("storage node {} has no memory for more snapshots", self.node_name(node))
+                format!("storage node {} has no memory for more snapshots", self.node_name(node)).into()
             }
         }
     }

@@ -1,8 +1,10 @@
 //! Combines restores with what movers report: which movers serve them, and what people are told about that.
 
 use super::backups::can_do;
+use super::lineage::forget_source;
 use super::{View, cluster_id};
 use crate::live::MoverReport;
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::backups::Job;
 use quoin_cluster::codec::Codec;
@@ -110,21 +112,24 @@ impl View<'_> {
     }
 
     /// Why some of a restore's backup cannot be read, in words.
-    pub(crate) fn restore_trouble(&self, volume: &Volume, restore: &Restore) -> Option<String> {
+    pub(crate) fn restore_trouble(&self, volume: &Volume, restore: &Restore) -> Option<Remark> {
         const WAITS: &str = "what is not restored yet has to wait";
         let (movers, backup) = (self.movers_for(restore), &restore.backup);
         let Some((_, best)) = movers.first() else {
             let text = format!("no mover that is online can reach repository {}: {WAITS}", backup.repository);
-            return (!self.live.is_leader_new()).then_some(text);
+            return (!self.live.is_leader_new()).then(|| text.into());
         };
         let v1::RestoreTrouble { trouble, is_damage, .. } = best.restore_troubles.get(&restore.id)?;
         Some(match is_damage {
-            false => format!("mover {} cannot serve {backup} ({trouble}): {WAITS}", best.name),
-            true if volume.is_temporary() => format!("a part of {backup} is lost ({trouble})"),
-            true => format!(
-                "a part of {backup} is lost ({trouble}), so reading it fails; once `quoin volume show {name}` says that \
-                 only that is left, `quoin volume set {name} --forget-source` continues without it",
-                name = volume.name
+            false => format!("mover {} cannot serve {backup} ({trouble}): {WAITS}", best.name).into(),
+            true if volume.is_temporary() => format!("a part of {backup} is lost ({trouble})").into(),
+            true => forget_source(
+                volume,
+                &format!(
+                    "a part of {backup} is lost ({trouble}), so reading it fails; once `quoin volume show {name}` says that \
+                     only that is left, ",
+                    name = volume.name
+                ),
             ),
         })
     }

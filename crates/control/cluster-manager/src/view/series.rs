@@ -2,6 +2,7 @@
 
 use super::View;
 use crate::live::Reach;
+use crate::remark::Remark;
 use quoin_cluster::planner::drills;
 use quoin_cluster::planner::upkeep::is_check_late;
 use quoin_cluster::series::Record;
@@ -84,8 +85,9 @@ impl View<'_> {
     }
 
     /// What is wrong with checks, drills and collections.
-    pub(crate) fn series_problems(&self) -> Vec<String> {
-        let (mut found, now) = (Vec::new(), self.live.surroundings().unix_ms);
+    pub(crate) fn series_problems(&self) -> Vec<Remark> {
+        let mut found: Vec<Remark> = Vec::new();
+        let now = self.live.surroundings().unix_ms;
         for record in self.records() {
             if let Some(trouble) = self.check_trouble(record) {
                 let remedy = match record.needs_backup {
@@ -93,26 +95,33 @@ impl View<'_> {
                     true => "; the next backup will not depend on it",
                     false => "; the volume has been backed up again since",
                 };
-                found.push(format!("{trouble}{remedy}"));
+                found.push(format!("{trouble}{remedy}").into());
             } else if is_check_late(self.state, record, now) {
                 let (volume, repository) = (self.volume_of(record), &record.repository);
-                found.push(format!(
-                    "the check of the backups of {volume} in repository {repository} is overdue"
-                ));
+                found.push(
+                    format!("the check of the backups of {volume} in repository {repository} is overdue")
+                        .into(),
+                );
             }
             found.extend(self.drill_problem(record, now));
-            found.extend(Some(&record.collection_trouble).filter(|trouble| !trouble.is_empty()).cloned());
+            found.extend(
+                Some(record.collection_trouble.as_str())
+                    .filter(|trouble| !trouble.is_empty())
+                    .map(Remark::from),
+            );
         }
         found
     }
 
-    fn drill_problem(&self, record: &Record, unix_ms: u64) -> Option<String> {
+    fn drill_problem(&self, record: &Record, unix_ms: u64) -> Option<Remark> {
         if let Some(trouble) = self.drill_trouble(record) {
-            return Some(format!("{trouble}; no drill has passed since"));
+            return Some(format!("{trouble}; no drill has passed since").into());
         }
         let (policy, volume) = (&drills::late(self.state, record, unix_ms)?.name, self.volume_of(record));
-        Some(format!(
-            "the drill of the backups of {volume} is overdue: run `quoin backup drill --policy {policy}` from a timer"
+        Some(Remark::suggest(
+            &format!("the drill of the backups of {volume} is overdue: run "),
+            &format!("quoin backup drill --policy {policy}"),
+            " from a timer",
         ))
     }
 

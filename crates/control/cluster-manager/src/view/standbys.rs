@@ -3,6 +3,7 @@
 use super::replaced::ALL_SERIES;
 use super::{View, millis};
 use crate::live::{Looked, MoverReport};
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::ancestors::series_name;
 use quoin_cluster::backups::{Head, Job, RepositoryId, Task};
@@ -125,17 +126,19 @@ impl View<'_> {
             earlier: self.state.fallbacks(volume).into_iter().skip(1).map(Codec::to_message).collect(),
             behind_ms: self.live.surroundings().unix_ms.saturating_sub(since),
             behind_max_ms: self.behind_max(volume).map_or(0, millis),
-            trouble: self.standby_trouble(volume, standby).unwrap_or_default(),
+            trouble: self.standby_trouble(volume, standby).unwrap_or_default().text,
             done_bytes: fill.map_or(0, |fill| fill.done_bytes.min(fill.total_bytes)),
             total_bytes: fill.map_or(0, |fill| fill.total_bytes),
         }
     }
 
     /// Why a standby does not advance, in words.
-    fn standby_trouble(&self, volume: &Volume, standby: &Standby) -> Option<String> {
+    fn standby_trouble(&self, volume: &Volume, standby: &Standby) -> Option<Remark> {
         if let Some(series) = self.replacement_for(standby) {
-            return Some(format!(
-                "its volume was replaced by that of series {series}; follow that with `quoin standby create --in-place`"
+            return Some(Remark::suggest(
+                &format!("its volume was replaced by that of series {series}; follow that with "),
+                "quoin standby create --in-place",
+                "",
             ));
         }
         if let Some(trouble) = volume.source.and_then(|_| self.source_trouble(volume)) {
@@ -143,48 +146,47 @@ impl View<'_> {
         }
         let fill = self.live.current_report(volume).and_then(|report| report.fill_of(volume));
         if let Some(fill) = fill.filter(|fill| !fill.detail.is_empty()) {
-            return Some(format!("copying is held up: {}", fill.detail));
+            return Some(format!("copying is held up: {}", fill.detail).into());
         }
         let is_full = match (AdvanceRound { volume: volume.id }).check(self.state) {
             Err(Refusal::TooManySnapshots(_) | Refusal::SnapshotReserveClosed(_)) => true,
             _ => standby.round.is_none() && !self.state.has_snapshot_room(volume),
         };
         if is_full {
-            return Some("it has too many snapshots to take another".to_owned());
+            return Some("it has too many snapshots to take another".into());
         }
         let has_gateway = self.live.online_gateways().next().is_some() || self.live.is_leader_new();
         if standby.round.is_some() && !has_gateway {
-            return Some("no gateway is online to copy its backup".to_owned());
+            return Some("no gateway is online to copy its backup".into());
         }
         let repository = &standby.series.repository;
         if self.lookers(standby.series.repository_id).next().is_none() {
             let text = format!("no mover that is online can reach repository {repository}");
-            return (!self.live.is_leader_new()).then_some(text);
+            return (!self.live.is_leader_new()).then(|| text.into());
         }
         let sighting = self.sighting(standby)?;
         match &sighting.newest {
-            _ if !sighting.trouble.is_empty() => {
-                Some(format!("its series in repository {repository} cannot be read: {}", sighting.trouble))
-            }
-            None => Some(format!("its series in repository {repository} has no sound backup")),
+            _ if !sighting.trouble.is_empty() => Some(
+                format!("its series in repository {repository} cannot be read: {}", sighting.trouble).into(),
+            ),
+            None => Some(format!("its series in repository {repository} has no sound backup").into()),
             Some(newest)
                 if self.next_backup(standby).is_some_and(|next| next.size_bytes > volume.size_bytes) =>
             {
-                Some(format!(
-                    "it has to grow to {} bytes; if that does not happen, `quoin volume resize` says why",
-                    newest.size_bytes
-                ))
+                let text =
+                    format!("it has to grow to {} bytes; if that does not happen, ", newest.size_bytes);
+                Some(Remark::suggest(&text, "quoin volume resize", " says why"))
             }
             Some(_) => self.pin_trouble(volume, standby),
         }
     }
 
-    fn pin_trouble(&self, volume: &Volume, standby: &Standby) -> Option<String> {
+    fn pin_trouble(&self, volume: &Volume, standby: &Standby) -> Option<Remark> {
         let ((wanted, _), backups) = (self.wanted_by(volume, standby)?, self.state.backups());
         let has_failed =
             |job: &&Job| job.failures > 0 && matches!(&job.task, Task::Pin(task) if task.backup == wanted);
         let job = backups.pending().chain(backups.ended().rev()).find(has_failed)?;
-        Some(format!("{} has failed: {}", job.title(), job.trouble))
+        Some(format!("{} has failed: {}", job.title(), job.trouble).into())
     }
 
     /// How old a standby's data may get, including the time that its mover takes to look.
@@ -195,7 +197,7 @@ impl View<'_> {
     }
 
     /// Says so if a standby's data is older than the other site's policy explains.
-    fn standby_lateness(&self, volume: &Volume) -> Option<String> {
+    fn standby_lateness(&self, volume: &Volume) -> Option<Remark> {
         let point = volume.fallback()?;
         let age = Duration::from_secs(
             self.live.surroundings().unix_ms.saturating_sub(point.created_unix_ms) / 1000,
@@ -203,6 +205,7 @@ impl View<'_> {
         (age > self.behind_max(volume)?).then(|| {
             let (age, every) = (human(age), human(Duration::from_secs(point.every_seconds)));
             format!("its data is {age} old, although the other site should make a backup every {every}")
+                .into()
         })
     }
 
@@ -237,16 +240,17 @@ impl View<'_> {
     }
 
     /// What is wrong with standbys, here and at other sites.
-    pub(crate) fn standby_problems(&self) -> Vec<String> {
+    pub(crate) fn standby_problems(&self) -> Vec<Remark> {
         let split = self.promoted_elsewhere().into_iter().map(|name| {
-            format!(
+            let text = format!(
                 "a standby of volume {name} was promoted, but clients can still write here: make this one a standby \
-                 with `quoin standby create {name} --in-place`, or keep it with `quoin standby dismiss {name}`"
-            )
+                 with `quoin standby create {name} --in-place`, or keep it with "
+            );
+            Remark::suggest(&text, &format!("quoin standby dismiss {name}"), "")
         });
         let trouble = |(volume, standby): (&Volume, &Standby)| {
             let why = self.standby_trouble(volume, standby).or_else(|| self.standby_lateness(volume))?;
-            Some(format!("standby {} falls behind: {why}", volume.name))
+            Some(why.prefixed(&format!("standby {} falls behind: ", volume.name)))
         };
         split.chain(self.state.standbys().filter_map(trouble)).collect()
     }

@@ -152,6 +152,19 @@ fn readers_are_sent_to_movers_that_work_and_status_says_why_they_wait() {
     );
     complain(&mut site, 0, true);
     assert_says(&site.fleet, "a part of backup db@monday is lost (it broke)");
+    let suggests = |site: &Site, command: &str| {
+        site.fleet.status(true).findings.iter().any(|finding| finding.command == command)
+    };
+    assert!(suggests(&site, "quoin volume set new --forget-source"));
+    for mover in &site.movers {
+        let trouble = "run `quoin volume delete db`".to_owned();
+        let restore_troubles = vec![v1::RestoreTrouble { id: id.0, trouble, is_damage: false }];
+        site.fleet
+            .call(v1::MoverHeartbeatRequest { restore_troubles, ..mover.core.heartbeat(|_| 0) })
+            .unwrap();
+    }
+    assert_says(&site.fleet, "quoin volume delete db");
+    assert!(!suggests(&site, "quoin volume delete db"), "what a mover quotes is only text");
     site.fleet.run(10 * SECOND);
     assert!(movers(&mut site).is_empty());
     assert_says(&site.fleet, "volume new: no mover that is online can reach repository main");

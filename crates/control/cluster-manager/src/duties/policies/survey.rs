@@ -154,7 +154,7 @@ impl Announcer {
         for name in state.policies().keys() {
             let was_late = self.is_late.entry(name.clone()).or_insert_with(|| was_late(state, name));
             let (kind, text) = match survey.policies.get(name).and_then(|found| view.lateness(name, found)) {
-                Some(text) if !*was_late => (LATE, text),
+                Some(remark) if !*was_late => (LATE, remark.text),
                 None if *was_late && knows_all => (CAUGHT_UP, format!("policy {name} has caught up")),
                 _ => continue,
             };

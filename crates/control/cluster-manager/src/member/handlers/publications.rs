@@ -89,7 +89,9 @@ pub(crate) fn fence(request: &v1::FenceRequest, cx: &mut Context<'_>) -> Next<v1
         cx.hurry = matches!(cx.trigger, Trigger::Applied(_));
         return Ok(match cx.has_time_for(TIME_TO_ANSWER) {
             true => Step::Wait(Until::Fenced),
-            false => Step::Answer(v1::FenceReply { done: false, detail: cx.view().fence_waits_for(volume) }),
+            false => {
+                Step::Answer(v1::FenceReply { done: false, detail: cx.view().fence_waits_for(volume).text })
+            }
         });
     }
     // The publication that this request was about has ended, and this is the next one.
