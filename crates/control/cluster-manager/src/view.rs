@@ -1,9 +1,24 @@
-//! The state combined with the leader's knowledge, and how people and tools see it.
+//! The state combined with the leader's knowledge, and how people and tools see it. Each module adds the methods for
+//! one subject to [`View`].
+
+pub(crate) mod backups;
+pub(crate) mod candidates;
+pub(crate) mod faults;
+mod harm;
+pub(crate) mod lineage;
+mod movers;
+mod policies;
+mod replaced;
+pub(crate) mod restores;
+pub mod series;
+mod standby_groups;
+pub(crate) mod standbys;
 
 use crate::drain;
 use crate::duties::Duties;
 use crate::live::{AttachmentReport, Health, Live, Presence};
 use crate::remains::Remains;
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{
@@ -179,12 +194,16 @@ impl View<'_> {
         }
     }
 
-    /// Why the gateway of a withdrawn publication is not known to be shut out yet.
-    pub(crate) fn fence_waits_for(&self, volume: &Volume) -> String {
+    /// What a fence waits for before the former gateway counts as shut out.
+    pub(crate) fn fence_waits_for(&self, volume: &Volume) -> Remark {
         match self.live.attachment_report(volume) {
-            Some(report) if report.available => "its leases have not ended yet".to_owned(),
-            Some(report) if !report.detail.is_empty() => report.detail.clone(),
-            _ => "that needs a running gateway and a majority of the copies; if they are lost for good, `quoin status` says what can be done".to_owned(),
+            Some(report) if report.available => "its leases have not ended yet".into(),
+            Some(report) if !report.detail.is_empty() => report.detail.as_str().into(),
+            _ => Remark::suggest(
+                "that needs a running gateway and a majority of the copies; if they are lost for good, ",
+                "quoin status",
+                " says what can be done",
+            ),
         }
     }
 
