@@ -12,6 +12,8 @@
 
 pub mod daemon;
 pub mod device;
+mod deviceless;
+mod duplex;
 mod error;
 pub mod filesystem;
 pub mod freeze;
@@ -21,13 +23,16 @@ mod lock;
 pub mod mounts;
 mod netlink;
 mod origin;
+mod polling;
 mod probe;
+mod room;
 mod selinux;
 mod session;
 mod state;
 mod tools;
 mod upstream;
 
+pub use deviceless::relay_without_device;
 pub use error::Error;
 pub use kernel::TIMEOUT_DEFAULT;
 pub use origin::{Origin, OriginError};

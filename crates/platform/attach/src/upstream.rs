@@ -1,12 +1,14 @@
 //! A connection to the gateway with an open export.
 
 use crate::Error;
+use crate::duplex::Duplex;
 use crate::origin::Origin;
 use bytes::BytesMut;
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{ClientHandshake, ClientStep, OpenError, OpenedExport};
 use quoin_transport::{Queue, Stream};
 use std::io;
+use std::os::fd::AsFd;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 
@@ -21,8 +23,8 @@ const OPEN_MAX: Duration = Duration::from_secs(30);
 
 /// An open connection.
 #[derive(Debug)]
-pub(crate) struct Upstream {
-    pub(crate) stream: Stream,
+pub(crate) struct Upstream<S = Stream> {
+    pub(crate) stream: S,
     /// Bytes received after the handshake.
     pub(crate) input: BytesMut,
     /// Bytes still to be sent, perhaps beginning in the middle of a request.
@@ -70,6 +72,13 @@ impl Upstream {
         }
     }
 
+    /// The same connection, for a device's requests.
+    pub(crate) fn for_relaying(self) -> io::Result<Upstream<Duplex>> {
+        let Self { stream, input, unsent, export } = self;
+        let stream = Duplex::new(stream.as_fd().try_clone_to_owned()?)?;
+        Ok(Upstream { stream, input, unsent, export })
+    }
+
     /// Checks that the requests of a device that began with `origin` may continue here. `address` and `volume` are for
     /// the error.
     fn continues(self, origin: Option<Origin>, address: &str, volume: &str) -> Result<Self, Error> {
@@ -103,9 +112,9 @@ async fn connect(address: &str) -> io::Result<Stream> {
     if let Some(path) = address.strip_prefix(UNIX) {
         return Ok(UnixStream::connect(path).await?.into());
     }
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream.into())
+    let stream = Stream::from(TcpStream::connect(address).await?);
+    stream.prepare(None)?;
+    Ok(stream)
 }
 
 /// Receives more bytes from the gateway.
