@@ -1,5 +1,5 @@
 //! Backups of snapshots in a repository: the format, and everything that writes, reads, checks and deletes them.
-//! `docs/internals/backup-format.md` describes the format, and `docs/internals/backups.md` the rules B1 to B4.
+//! `docs/internals/backup-format.md` describes the format, and `docs/internals/backups.md` the rules.
 //!
 //! This crate uses no socket, clock, thread, runtime or random source. Each operation is an `async` function, which
 //! here is only a way to write a state machine: it puts calls into a queue ([`Calls`]), and continues when they are

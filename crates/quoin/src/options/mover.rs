@@ -35,7 +35,7 @@ options! { MoverOptions, MoverSettings {
     advertise: HostPort = "QUOIN_ADVERTISE", "HOST:PORT";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7471";
-    /// How many jobs run at once; each takes up to one core and about 160 MiB
+    /// How many jobs run at once; each takes up to one core and about 250 MiB
     jobs_max: u32 = "QUOIN_JOBS_MAX", "NUMBER", default "2";
     /// The rate limit for the uploads of all its jobs together [default: no limit]
     upload_rate: Rate = "QUOIN_UPLOAD_RATE", "RATE";
