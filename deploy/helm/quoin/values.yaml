@@ -141,7 +141,7 @@ encryption:
   # A Secret of yours in the release's namespace, with an entry for each key. Only the gateways mount it.
   secret: ""
 
-# See docs/operations/backups.md.
+# See docs/operations/kubernetes-backups.md.
 backup:
   # The number of movers. They only run if there is a repository.
   movers: 2

@@ -15,7 +15,7 @@ const HOST_BYTES_MAX: usize = 253;
 /// S3 allows 1,024 bytes in a name, and ours take up to 150.
 const PREFIX_BYTES_MAX: usize = 800;
 const KMS_KEY_ID_BYTES_MAX: usize = 2048;
-const HINT: &str = "docs/operations/backups.md lists a repository's settings";
+const HINT: &str = "docs/reference/repositories.md lists a repository's settings";
 
 /// The settings of a repository. They name the files with its secrets, and contain none.
 #[derive(Clone, PartialEq, Eq, Debug)]
