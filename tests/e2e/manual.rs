@@ -7,6 +7,110 @@ use quoin_e2e::roles::free_address;
 use quoin_e2e::{Cluster, Dev, Nbd, Roles};
 use std::fs;
 
+/// Nobody is there to answer the questions.
+const ANSWERS: &str = r#"
+    quoin() {
+        case "$*" in "volume delete "*|"volume rollback "*|*--in-place*) set -- "$@" --yes;; esac
+        command quoin "$@"
+    }
+"#;
+
+/// Somebody who follows the pages for operators, in the directory where a dev cluster was started.
+struct Reader {
+    dev: Dev,
+}
+
+impl Reader {
+    fn start() -> Self {
+        let dev = Dev::start(&["--size", "1MiB"]);
+        std::os::unix::fs::symlink(dev.dir(), dev.beside("quoin-dev")).unwrap();
+        Self { dev }
+    }
+
+    /// Runs the first example on a page that contains this text, and returns what it has printed.
+    #[track_caller]
+    fn follow(&self, page: &str, text: &str) -> String {
+        self.run(&Self::example(page, text))
+    }
+
+    #[track_caller]
+    fn example(page: &str, text: &str) -> String {
+        example(&format!("docs/operations/{page}.md"), text)
+            .replace("--repository offsite", "--repository local")
+    }
+
+    #[track_caller]
+    fn run(&self, script: &str) -> String {
+        let places = format!("export XDG_CONFIG_HOME=\"$PWD\" QUOIN_GATEWAY={}", self.dev.nbd_address());
+        shell(&self.dev.beside(""), &format!("{places}\n{ANSWERS}\n{script}"), PATIENCE).ok().stdout
+    }
+
+    #[track_caller]
+    fn write(&self, volume: &str, byte: u8) {
+        self.dev.try_nbd(volume).unwrap().write_fua(0, &[byte; 4096]).unwrap();
+    }
+
+    #[track_caller]
+    fn read(&self, volume: &str) -> u8 {
+        self.dev.try_nbd(volume).unwrap().read(0, 4096).unwrap()[0]
+    }
+}
+
+#[test]
+fn the_pages_on_daily_work_and_snapshots_can_be_followed() {
+    let reader = Reader::start();
+    assert!(reader.follow("running", "quoin status").contains("vol1"));
+    assert!(reader.follow("managers", "manager list").contains(&reader.dev.managers()));
+    reader.follow("security", "join.token");
+    assert!(reader.follow("security", "quoin login").contains("logged in as admin/alice"));
+    reader.follow("placement", "node label");
+    assert_eq!(reader.dev.json(&["volume", "show", "fast"])["on"]["ssd"], "true");
+
+    reader.run("quoin volume create db --size 16MiB");
+    reader.follow("volumes", "volume limit");
+    reader.write("db", 1);
+    reader.run("quoin snapshot create db monday; quoin snapshot create db tuesday");
+    reader.write("db", 2);
+    reader.follow("performance", "support-bundle");
+    reader.follow("snapshots", "volume flatten");
+    assert!(reader.follow("snapshots", "--keep-snapshots").contains("db~"));
+    assert_eq!([reader.read("test"), reader.read("test2")], [1, 2]);
+
+    reader.run("quoin volume create db --size 16MiB");
+    reader.write("db", 3);
+    assert!(reader.follow("snapshots", "snapshot create db monday").contains("rolled back db to monday"));
+    assert_eq!([reader.read("db"), reader.read("trial")], [3, 3]);
+    reader.follow("snapshots", "policy set");
+    assert_eq!(reader.dev.json(&["policy", "show", "hourly"])["volumes"][0]["name"], "db");
+}
+
+#[test]
+fn the_pages_on_backups_can_be_followed() {
+    let reader = Reader::start();
+    reader.run("quoin volume create db --size 16MiB; cp quoin-dev/config/mover-1.toml mover.toml");
+    reader.write("db", 1);
+    assert!(reader.follow("backups", "backup create db monday").contains("has passed its drill"));
+    reader.run("quoin snapshot create db tuesday");
+    reader.write("db", 2);
+    reader.follow("backups", "db@tuesday");
+    reader.follow("drills", "backup check");
+    // The server would never end.
+    reader.run(&Reader::example("restore", "backup export").replace("quoin backup serve", "#"));
+    assert_eq!(fs::read(reader.dev.beside("db.raw")).unwrap()[0], 2);
+
+    reader.follow("restore", "--in-place");
+    reader.follow("backups", "backup delete db@monday");
+    assert_eq!([reader.read("copy"), reader.read("db2"), reader.read("db")], [1, 2, 1]);
+
+    // The second example replaces the policy of the first, and must not make it keep or check less.
+    reader.follow("backups", "policy set");
+    let before = reader.dev.json(&["policy", "show", "nightly"]);
+    reader.run(&Reader::example("drills", "--drill-every").replace("quoin backup drill", "#"));
+    let after = reader.dev.json(&["policy", "show", "nightly"]);
+    assert_eq!(after["drill_every_seconds"], 7 * 24 * 3600);
+    assert_eq!([&after["keep"], &after["check"]], [&before["keep"], &before["check"]]);
+}
+
 #[test]
 fn volumes_are_managed_on_a_machine_that_has_only_the_file_of_a_role() {
     let dev = Dev::start_open(&["--size", "64MiB"]);
@@ -14,10 +118,8 @@ fn volumes_are_managed_on_a_machine_that_has_only_the_file_of_a_role() {
     fs::create_dir_all(dir.join("etc/quoin")).unwrap();
     fs::write(dir.join("etc/quoin/storage-node-sdb.toml"), format!("managers = '{}'", dev.managers()))
         .unwrap();
-    // Nobody is there to answer the question.
-    let script =
-        example("docs/operations/volumes.md", "volume create db").replace("--force", "--force --yes");
-    shell(&dir, &script, PATIENCE).ok();
+    let script = example("docs/operations/volumes.md", "volume create db");
+    shell(&dir, &format!("{ANSWERS}\n{script}"), PATIENCE).ok();
     let events = dev.json(&["events"]).to_string();
     assert!(events.contains("volume_grown") && events.contains("volume_deleted"), "{events}");
 }

@@ -28,7 +28,7 @@ fn pages() -> Vec<(String, String)> {
             let entries = fs::read_dir(in_repository(dir)).unwrap();
             entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().display()))
         });
-    let names = listed.chain(["README.md", "deploy/README.md"].map(str::to_owned));
+    let names = listed.chain(["README.md", "SECURITY.md", "deploy/README.md"].map(str::to_owned));
     names.filter(|name| name.ends_with(".md")).map(|name| (name.clone(), read(&name))).collect()
 }
 
@@ -40,32 +40,69 @@ fn examples<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a st
         .filter_map(move |example| example.strip_prefix(language)?.strip_prefix('\n'))
 }
 
-/// The words of each command in a page's examples, with the page's name.
-fn shell_commands() -> Vec<(String, Vec<String>)> {
+/// The words of each command on a page: in scripts, after the prompts of transcripts, and in systemd units.
+fn commands_of(page: &str) -> Vec<Vec<String>> {
+    let words = |line: &str| -> Vec<String> {
+        shlex::Shlex::new(line).take_while(|word| !word.starts_with(['|', '&', '>'])).collect()
+    };
+    let page = page.replace("\\\n", "");
     let mut commands = Vec::new();
-    for (name, page) in pages() {
-        for line in examples(&page, "sh").collect::<String>().replace("\\\n", "").lines() {
-            let words = shlex::Shlex::new(line).take_while(|word| !word.starts_with(['|', '&', '>']));
-            commands.push((name.clone(), words.collect()));
+    for (language, prompt) in [("sh", ""), ("console", "$ "), ("console", "# "), ("ini", "ExecStart=")] {
+        for line in
+            examples(&page, language).flat_map(str::lines).filter_map(|line| line.strip_prefix(prompt))
+        {
+            let command = words(line);
+            // A script that runs in a pod is one word of the outer command.
+            if let Some(script) = command.iter().skip_while(|word| *word != "-ec").nth(1) {
+                commands.extend(script.split(';').map(words));
+            }
+            commands.push(command);
         }
     }
     commands
 }
 
+/// The commands of all pages, each with its page's name.
+fn shell_commands() -> Vec<(String, Vec<String>)> {
+    let mut commands = Vec::new();
+    for (name, page) in pages() {
+        commands.extend(commands_of(&page).into_iter().map(|words| (name.clone(), words)));
+    }
+    commands
+}
+
+/// The command line that `quoin` gets, if this command runs it.
+fn for_quoin(words: &[String]) -> Option<&[String]> {
+    let words = words.strip_prefix(&["sudo", "-u", "quoin"].map(str::to_owned)).unwrap_or(words);
+    // A variable stands for `kubectl exec` and its arguments.
+    let start = words.iter().position(|word| !word.starts_with("QUOIN_") && !word.starts_with('$'))?;
+    let program = words[start].rsplit('/').next()?;
+    matches!(program, "quoin" | "kubectl-quoin").then_some(&words[start..])
+}
+
+#[test]
+fn commands_are_found_in_every_kind_of_example() {
+    let page = "```sh\nsudo -u quoin quoin a \\\n b # c\nchown quoin file\n$mover quoin d | less\n\
+                kubectl exec -- sh -ec 'cd /; quoin e >&2'\nhelm/kubectl-quoin f\n```\n\
+                ```console\n$ quoin g\nquoin answers\n# quoin h\n```\n\
+                ```ini\nExecStart=/usr/bin/quoin i\n```";
+    let found: Vec<String> =
+        commands_of(page).iter().filter_map(|words| Some(for_quoin(words)?[1..].join(" "))).collect();
+    assert_eq!(found, ["a b", "d", "e", "f", "g", "h", "i"]);
+}
+
 #[test]
 fn every_example_of_the_command_line_is_accepted() {
-    let (mut accepted, mut refused) = (0, Vec::new());
+    let mut accepted = 0;
+    let mut refused = Vec::new();
     for (page, words) in shell_commands() {
-        let words = words.strip_prefix(&["sudo", "-u", "quoin"].map(str::to_owned)).unwrap_or(&words);
-        let mut words = words.iter().skip_while(|word| word.starts_with("QUOIN_")).peekable();
-        if words.peek().is_some_and(|program| *program == "quoin" || program.ends_with("/quoin")) {
-            match Cli::try_parse_from(words) {
-                Err(error) if error.use_stderr() => refused.push(format!("{page}: {error}")),
-                _ => accepted += 1,
-            }
+        let Some(words) = for_quoin(&words) else { continue };
+        match Cli::try_parse_from(words) {
+            Err(error) if error.use_stderr() => refused.push(format!("{page}: {error}")),
+            _ => accepted += 1,
         }
     }
-    assert!(refused.is_empty() && accepted > 15, "{accepted} were accepted\n{}", refused.join("\n"));
+    assert!(refused.is_empty() && accepted > 150, "{accepted} were accepted\n{}", refused.join("\n"));
 }
 
 /// Commands in the text have placeholders, and leave out arguments.
