@@ -353,3 +353,61 @@ fn log_done(command: &Command, state: &State) {
         _ => {}
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::{Caller, ConfirmMembers, MemberConfig, Request};
+    use quoin_api::v1;
+    use quoin_cluster::Naming;
+    use quoin_disk::MemDir;
+    use std::time::Duration;
+
+    const TICK: Duration = Duration::from_millis(100);
+
+    fn sole_leader(directory: &MemDir) -> Member {
+        let config = MemberConfig {
+            id: 1,
+            members: [(1, "manager-1:1".to_owned())].into(),
+            seed: 1,
+            tick: TICK,
+            heartbeat_interval: 10 * TICK,
+            replace_after: 6000 * TICK,
+            naming: Naming::default(),
+            wall_clock: || 0,
+            version: String::new(),
+            authorities: Vec::new(),
+        };
+        let mut member = Member::open(config, directory, Moment::ZERO).unwrap();
+        for ticks in 1..=200_u32 {
+            let now = Moment::ZERO + ticks * TICK;
+            member.tick(now);
+            member.advance(now, &mut drop).unwrap();
+        }
+        assert!(member.has_confirmed_members());
+        member
+    }
+
+    #[test]
+    fn the_answer_to_an_abandoned_request_does_not_reach_the_next_one_with_its_ticket() {
+        let directory = MemDir::new();
+        let mut member = sole_leader(&directory);
+        let now = member.now;
+        let call = |id: u8, request: Request| Call {
+            request_id: RequestId([id; 16]),
+            caller: Caller::Anonymous,
+            deadline: now + 100 * TICK,
+            request,
+        };
+        member.begin(OWN_TICKET, call(1, ConfirmMembers.into()), now);
+        let Stage::Raft(abandoned) = member.jobs[&OWN_TICKET].1 else { panic!("it has not asked raft") };
+        member.request(Ticket(1), call(2, v1::RemoveManagerRequest { id: 1 }.into()), now);
+        assert!(!member.is_in_progress(OWN_TICKET), "an operator's request displaces it");
+
+        member.begin(OWN_TICKET, call(3, ConfirmMembers.into()), now);
+        member.on_raft_answer(abandoned, RaftAnswer::MembersConfirmed, now);
+        assert!(!member.has_confirmed_members());
+        member.advance(now, &mut drop).unwrap();
+        assert!(member.has_confirmed_members());
+    }
+}
