@@ -2,6 +2,7 @@
 
 use crate::problems::{Triage, lacks_key};
 use crate::view::View;
+use crate::view::harm::Harm;
 use crate::view::lineage::inherited;
 use quoin_api::v1::{self, Condition, ReplicaHealth};
 use quoin_cluster::majority::{Tally, halves};
@@ -99,7 +100,7 @@ impl Safety {
             is_unknown |= count(&may_be_good) != count(&is_good);
             for node in half.iter().filter(|copy| may_be_good(copy)).map(|copy| NodeId(copy.node)) {
                 let stops = |other| view.state.stop_together(node, other);
-                let harm = view.harm(volume, &half, damaged, may_be_good, stops);
+                let harm = Harm::of(&half, view.can_continue_alone(volume), damaged, may_be_good, stops);
                 needed.extend(harm.stalls.then_some(node));
                 is_unknown |= harm.exposes_damage;
             }

@@ -7,6 +7,7 @@ use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::problems::Triage;
 use crate::view::View;
+use crate::view::harm::Harm;
 use quoin_api::v1;
 use quoin_cluster::Volume;
 use quoin_cluster::machine::host_of;
@@ -67,20 +68,25 @@ impl<'a> Stopping<'a> {
         let mut stalled = Vec::new();
         let mut exposed = Vec::new();
         let mut lacks = BTreeSet::<(Lack, NodeId)>::new();
+        let keeps_managers = self.keeps_all_managers();
+        let mut needs_manager = false;
         for volume in
             ids.iter().map(|id| &state.volumes()[id]).filter(|volume| !self.has_spare(&triage, volume))
         {
             let message = self.view.volume_with(volume, volume.served_segments());
+            let can_continue_alone =
+                self.view.can_continue_alone(volume) || (volume.may_shrink() && keeps_managers);
             let mut is_exposed = false;
             for half in message.segments.iter().flat_map(halves) {
                 let stops = |node: NodeId| self.nodes.contains(&node);
                 let is_reliable = |copy: &v1::Replica| self.lack(volume, copy).is_none();
-                let harm = self.view.harm(volume, &half, triage.damaged_on(volume), is_reliable, stops);
+                let harm = Harm::of(&half, can_continue_alone, triage.damaged_on(volume), is_reliable, stops);
                 is_exposed |= harm.exposes_damage;
                 if harm.stalls
                     && let Some(found) = self.lacks_elsewhere(volume, &half)
                 {
                     stalled.push(volume.name.clone());
+                    needs_manager |= volume.may_shrink() && half.len() == 2 && !can_continue_alone;
                     lacks.extend(found);
                     break;
                 }
@@ -91,8 +97,13 @@ impl<'a> Stopping<'a> {
             let text = "these volumes would have only damaged copies left, so reads could fail";
             return (!exposed.is_empty()).then(|| format!("{text}: {}", first_few(&exposed)));
         }
-        let reasons: Vec<String> =
+        let mut reasons: Vec<String> =
             lacks.iter().map(|(lack, node)| lack.describe(&self.view.node_name(*node))).collect();
+        if needs_manager {
+            reasons.push(
+                "one copy cannot continue alone while a manager's machine is in maintenance".to_owned(),
+            );
+        }
         let why = if reasons.is_empty() {
             "the other machines have too few copies".to_owned()
         } else {
@@ -100,6 +111,19 @@ impl<'a> Stopping<'a> {
         };
         let names = first_few(&stalled);
         Some(format!("these volumes would lose their majority, so their clients would wait: {names} ({why})"))
+    }
+
+    /// Whether no manager is about to stop. One or two managers have a majority only then.
+    fn keeps_all_managers(&self) -> bool {
+        let stops =
+            |address: &str| self.is_on(self.nodes, address) || self.is_on(&self.in_maintenance, address);
+        !self.view.state.managers().values().any(|manager| stops(&manager.address))
+    }
+
+    /// Whether the manager with this address shares a machine with one of the nodes.
+    fn is_on(&self, nodes: &BTreeSet<NodeId>, address: &str) -> bool {
+        let mut nodes = nodes.iter().filter_map(|id| self.view.state.nodes().get(id));
+        nodes.any(|node| [host_of(&node.data_address), node.machine()].contains(&host_of(address)))
     }
 
     /// Whether a volume can clearly lose any machine. Most can, so their segments need not be examined.
@@ -137,14 +161,11 @@ impl<'a> Stopping<'a> {
     /// If all other managers are well and still too few, the machine may stop, because clients do not wait for managers.
     pub(crate) fn stalls_managers(&self, voters: &[(u64, bool)]) -> Option<String> {
         let state = self.view.state;
-        let is_on = |nodes: &BTreeSet<NodeId>, address: &str| {
-            let mut nodes = nodes.iter().filter_map(|id| state.nodes().get(id));
-            nodes.any(|node| [host_of(&node.data_address), node.machine()].contains(&host_of(address)))
-        };
         let managers = voters.iter().filter_map(|(id, answers)| Some((state.managers().get(id)?, *answers)));
-        let others: Vec<_> = managers.filter(|(manager, _)| !is_on(self.nodes, &manager.address)).collect();
+        let others: Vec<_> =
+            managers.filter(|(manager, _)| !self.is_on(self.nodes, &manager.address)).collect();
         let lacks = others.iter().filter_map(|(manager, answers)| match answers {
-            _ if is_on(&self.in_maintenance, &manager.address) => {
+            _ if self.is_on(&self.in_maintenance, &manager.address) => {
                 Some(format!("manager {} is in maintenance", manager.number))
             }
             false => Some(format!("manager {} does not answer", manager.number)),

@@ -4,7 +4,7 @@
 pub(crate) mod backups;
 pub(crate) mod candidates;
 pub(crate) mod faults;
-mod harm;
+pub(crate) mod harm;
 pub(crate) mod lineage;
 mod movers;
 mod policies;

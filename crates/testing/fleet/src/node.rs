@@ -122,9 +122,9 @@ impl Node {
         self.who.disk.0[0] += 1;
     }
 
-    /// Moves it to the machine with this number for its next start.
-    pub fn set_machine(&mut self, number: u64) {
-        self.who.machine = format!("machine-{number}");
+    /// Moves it to the machine with this name for its next start.
+    pub fn set_machine(&mut self, name: &str) {
+        name.clone_into(&mut self.who.machine);
     }
 
     /// Gives its disk another size for its next start.

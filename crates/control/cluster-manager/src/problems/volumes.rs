@@ -4,6 +4,7 @@ use super::{Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, losses, s
 use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::remark::Remark;
+use crate::view::harm::Harm;
 use crate::view::{View, awaited};
 use quoin_api::v1;
 use quoin_cluster::majority::{Tally, halves};
@@ -145,7 +146,9 @@ fn on_one_machine(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Opt
             nodes.iter().copied().filter(|other| view.state.stop_together(*node, *other)).collect()
         };
         let most = nodes.iter().map(together).max_by_key(BTreeSet::len)?;
-        let is_needed = view.harm(volume, &half, &[], |_| true, |node| most.contains(&node)).stalls;
+        let is_needed =
+            Harm::of(&half, view.can_continue_alone(volume), &[], |_| true, |node| most.contains(&node))
+                .stalls;
         (most.len() > 1).then_some((is_needed, most, nodes.len()))
     });
     let (is_needed, together, of) =

@@ -1,5 +1,5 @@
 //! What happens to a volume if a machine goes. The verdict, the problems and the check before maintenance all ask here.
-//! They differ only in which copies they rely on.
+//! They differ only in which copies and managers they rely on.
 
 use super::View;
 use quoin_api::v1;
@@ -16,31 +16,32 @@ pub(crate) struct Harm {
     pub(crate) exposes_damage: bool,
 }
 
-impl View<'_> {
+impl Harm {
     /// What happens to one of a segment's `halves` if the nodes that `stops` accepts go. `damaged` are the nodes that
     /// report damage in the volume. They do not say where it is, so it may be in the same place on all of them.
-    pub(crate) fn harm(
-        &self,
-        volume: &Volume,
+    pub(crate) fn of(
         half: &[&v1::Replica],
+        can_continue_alone: bool,
         damaged: &[NodeId],
         is_reliable: impl Fn(&v1::Replica) -> bool,
         stops: impl Fn(NodeId) -> bool,
-    ) -> Harm {
+    ) -> Self {
         let reliable = || half.iter().filter(|copy| is_reliable(copy)).map(|copy| NodeId(copy.node));
         let left = Tally { good: reliable().filter(|node| !stops(*node)).count(), voters: half.len() };
-        let can_shrink = self.can_continue_alone(volume) && left == Tally { good: 1, voters: 2 };
+        let can_shrink = can_continue_alone && left == Tally { good: 1, voters: 2 };
         let mut undamaged = reliable().filter(|node| !damaged.contains(node)).map(stops);
-        Harm {
+        Self {
             stalls: !left.has_majority() && !can_shrink,
             exposes_damage: !damaged.is_empty()
                 && undamaged.next() == Some(true)
                 && undamaged.all(|goes| goes),
         }
     }
+}
 
-    /// C3: whether one of two copies can continue alone. A majority of the managers must agree to that, and one of them
-    /// may be on the machine that goes.
+impl View<'_> {
+    /// C3: whether one of two copies can continue alone, whichever machine goes. A majority of the managers must agree
+    /// to that, and one of them may be on that machine.
     pub(crate) fn can_continue_alone(&self, volume: &Volume) -> bool {
         volume.may_shrink() && self.state.managers().len() >= 3
     }

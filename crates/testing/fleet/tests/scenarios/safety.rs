@@ -86,7 +86,7 @@ fn a_volume_whose_undamaged_copies_share_a_machine_cannot_lose_that_machine() {
     let mut fleet = start(Layout { nodes: 5, ..lineage::SMALL });
     create(&mut fleet, "db", 5, None).unwrap();
     fleet.nodes[1].kill();
-    fleet.nodes[1].set_machine(1);
+    fleet.nodes[1].set_machine("machine-1");
     fleet.nodes[1].start();
     fleet.until(MINUTE, |fleet| fleet.state().stop_together(NodeId(1), NodeId(2)));
     fleet.nodes[2..].iter_mut().for_each(|node| node.damaged = [(1, 1)].into());
@@ -144,7 +144,16 @@ fn a_volume_that_may_continue_with_one_copy_is_only_safe_with_three_managers() {
         verdict(&fleet)
     );
     let holder = segments(&fleet)[0].voters().next().unwrap().node.0;
-    maintenance::assert_refused(&mut fleet, holder, "clients would wait: db");
+    maintenance::announce(&mut fleet, holder).expect("the only manager is on another machine");
+
+    let node = &mut fleet.nodes[holder as usize - 1];
+    node.kill();
+    node.set_machine("manager-1");
+    node.start();
+    fleet.until(MINUTE, |fleet| {
+        fleet.state().nodes()[&NodeId(holder)].machine() == "manager-1" && is_healthy(fleet)
+    });
+    maintenance::assert_refused(&mut fleet, holder, "db (one copy cannot continue alone");
     (0..2).for_each(|_| fleet.add_manager(Box::new(MemDir::new())));
     fleet.until(MINUTE, |fleet| verdict(fleet).0 == Condition::Safe);
     maintenance::announce(&mut fleet, holder).unwrap();
