@@ -37,7 +37,7 @@ pub fn relay_without_device(
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::io("start a runtime"))?;
     let serve = async {
         let name = connection_name()?;
-        let upstream = Upstream::open(gateway, volume, name).await?;
+        let upstream = Upstream::open(gateway, volume, Some(name)).await?;
         let origin = upstream.export.attachment.map(Origin::from);
         let backend = Backend { gateway: gateway.to_owned(), volume: volume.to_owned(), origin };
         let shared = Rc::new(Shared::new(backend, name, upstream.export.size_bytes, TIMEOUT_DEFAULT, 1));

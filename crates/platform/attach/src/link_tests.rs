@@ -49,6 +49,15 @@ impl Gateway {
 
     /// Accepts the next client that completes the handshake.
     async fn accept_with(&self, size_bytes: u64, attachment: Option<AttachmentInfo>) -> TcpStream {
+        self.accept_named(size_bytes, attachment).await.0
+    }
+
+    /// Also returns the name of its connection.
+    async fn accept_named(
+        &self,
+        size_bytes: u64,
+        attachment: Option<AttachmentInfo>,
+    ) -> (TcpStream, Option<ConnectionName>) {
         loop {
             let (stream, _) = self.0.accept().await.unwrap();
             let answer = Ok(ExportInfo {
@@ -60,8 +69,8 @@ impl Gateway {
                 block_sizes: BlockSizes::default(),
                 attachment,
             });
-            if let Ok(stream) = shake_hands(stream, answer).await {
-                return stream;
+            if let Ok(accepted) = shake_hands(stream, answer).await {
+                return accepted;
             }
         }
     }
@@ -84,7 +93,7 @@ impl Gateway {
 async fn shake_hands(
     mut stream: TcpStream,
     answer: Result<ExportInfo, ExportError>,
-) -> io::Result<TcpStream> {
+) -> io::Result<(TcpStream, Option<ConnectionName>)> {
     let mut handshake = Handshake::new(Limits::default());
     let mut input = BytesMut::new();
     let (mut is_refused, refused) = (false, io::ErrorKind::PermissionDenied);
@@ -100,7 +109,7 @@ async fn shake_hands(
                 is_refused = answer.is_err();
                 handshake.answer_open(answer.clone());
             }
-            Step::Transmission { .. } => return Ok(stream),
+            Step::Transmission { negotiated, .. } => return Ok((stream, negotiated.connection)),
             other => panic!("{other:?}"),
         }
     }
@@ -661,5 +670,19 @@ fn requests_wait_while_the_gateway_does_not_send_its_attachment() {
         expect(&mut gateway, &flush).await;
         gateway.write_all(&reply(0, 1, b"")).await.unwrap();
         expect(&mut kernel, &reply(0, 1, b"")).await;
+    });
+}
+
+#[test]
+fn a_probe_has_no_name_so_that_it_and_a_disk_do_not_replace_each_other() {
+    play(async {
+        let bench = Bench::new(1, Duration::from_secs(30)).await;
+        let accept = || bench.gateway.accept_named(64 << 20, Some(FIRST));
+        let (probe, (_stream, name)) =
+            tokio::join!(crate::probe::Probe::open(&bench.shared.gateway, "vol1"), accept());
+        probe.unwrap();
+        assert_eq!(name, None);
+        let _disk = bench.link(0);
+        assert_eq!(accept().await.1, Some(bench.shared.name));
     });
 }

@@ -1,7 +1,6 @@
 //! Reads a volume through a gateway, to find out whether that works. It needs neither root nor the kernel's client.
 
 use crate::Error;
-use crate::session::connection_name;
 use crate::upstream::{Upstream, fill};
 use quoin_nbd::client::{ReadEnd, Reads};
 use std::io;
@@ -20,7 +19,8 @@ impl Probe {
     ///
     /// The gateway does not answer, or refuses.
     pub async fn open(gateway: &str, volume: &str) -> Result<Self, Error> {
-        let upstream = Upstream::open(gateway, volume, connection_name()?).await?;
+        // With a name, this connection and those of a disk on the same machine would replace each other.
+        let upstream = Upstream::open(gateway, volume, None).await?;
         Ok(Self { upstream, reads: Reads::default() })
     }
 

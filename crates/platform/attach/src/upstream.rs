@@ -34,7 +34,11 @@ pub(crate) struct Upstream<S = Stream> {
 
 impl Upstream {
     /// Connects and opens the volume.
-    pub(crate) async fn open(address: &str, volume: &str, name: ConnectionName) -> Result<Self, Error> {
+    pub(crate) async fn open(
+        address: &str,
+        volume: &str,
+        name: Option<ConnectionName>,
+    ) -> Result<Self, Error> {
         let no_gateway = |error| Error::NoGateway { address: address.to_owned(), error };
         let connected = tokio::time::timeout(CONNECT_MAX, connect(address)).await;
         let stream = connected.map_err(|late| no_gateway(late.into()))?.map_err(no_gateway)?;
@@ -59,7 +63,7 @@ impl Upstream {
         origin: Option<Origin>,
     ) -> Result<Self, Error> {
         let export = origin.map_or_else(|| volume.to_owned(), |origin| origin.export_for(volume));
-        match (Self::open(address, &export, name).await, origin) {
+        match (Self::open(address, &export, Some(name)).await, origin) {
             // The other gateway has the volume for its own clients, so the device cannot continue even if its own
             // gateway gets the volume back.
             (Err(Error::Open { error: OpenError::Elsewhere { message, attachment }, .. }), Some(origin))
@@ -90,8 +94,15 @@ impl Upstream {
         }
     }
 
-    async fn handshake(stream: Stream, volume: &str, name: ConnectionName) -> Result<Self, HandshakeError> {
-        let mut handshake = ClientHandshake::new(volume).named(name);
+    async fn handshake(
+        stream: Stream,
+        volume: &str,
+        name: Option<ConnectionName>,
+    ) -> Result<Self, HandshakeError> {
+        let mut handshake = ClientHandshake::new(volume);
+        if let Some(name) = name {
+            handshake = handshake.named(name);
+        }
         let (mut input, mut unsent) = (BytesMut::new(), Queue::default());
         loop {
             match handshake.advance(&mut input)? {
