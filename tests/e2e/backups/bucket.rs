@@ -6,6 +6,7 @@ use crate::PATIENCE;
 use quoin_e2e::s3::{BUCKET, S3, SECRET};
 use quoin_e2e::s3_proxy::{Fate, S3Proxy};
 use quoin_e2e::{Background, Cluster, Dev, files, http, quoin, run, until};
+use std::cell::Cell;
 use std::fs::{self, File};
 
 /// A repository that outlives clusters.
@@ -192,4 +193,31 @@ fn a_backup_is_restored_with_credentials_that_only_read_although_its_head_is_arc
     let [original, restored] =
         ["vol1", "restored"].map(|name| dev.try_nbd(name).unwrap().read(0, 1 << 20).unwrap());
     assert!(original == restored);
+}
+
+#[test]
+fn a_pack_that_vanishes_after_the_rehearsal_fails_the_restore_of_all_volumes() {
+    let Rig { mut dev, bucket, .. } = Rig::start();
+    super::restore::lose_cluster(&mut dev);
+    dev.quoin(&["volume", "rename", "vol1", "other"]).ok();
+    bucket.give_to(&dev);
+    // The rehearsal ends with a listing of the packs, and the restore begins with a pin.
+    let is_rehearsed = Cell::new(false);
+    let is_gone = Cell::new(false);
+    bucket.proxy.set(move |line| {
+        let lists_packs = line.contains("prefix=data");
+        is_rehearsed.set(is_rehearsed.get() || lists_packs);
+        is_gone.set(is_gone.get() || (is_rehearsed.get() && line.starts_with("PUT /backups/pins/")));
+        match is_gone.get() {
+            true if lists_packs => Fate::Answer(
+                200,
+                "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>".into(),
+            ),
+            true if line.starts_with("GET /backups/data/") => Fate::Answer(404, error("NoSuchKey").into()),
+            _ => Fate::Pass,
+        }
+    });
+    let said = dev.quoin(&["backup", "restore", "--all"]).code(5).stderr;
+    assert!(said.contains("vol1@first is incomplete") && !said.contains("passed over"), "{said}");
+    dev.quoin(&["volume", "show", "vol1"]).code(3);
 }

@@ -18,7 +18,7 @@ fn command(dev: &Dev, arguments: &[&str]) -> Command {
     command
 }
 
-fn drill(dev: &Dev, arguments: &[&str]) -> Ran {
+pub(super) fn drill(dev: &Dev, arguments: &[&str]) -> Ran {
     run(&mut command(dev, arguments), PATIENCE)
 }
 

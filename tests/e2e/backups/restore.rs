@@ -286,6 +286,8 @@ fn a_backup_that_lacks_objects_is_passed_over_and_its_volume_lives_on_in_the_new
     assert_has(&mut open(&dev, "db"), &content);
     dev.quoin(&["backup", "create", "db", "later"]).ok();
     assert_eq!(dev.json(&latest)["backup"], "later");
+    // Two series have the name now. A drill takes the one that lives on.
+    assert_eq!(super::drill::drill(&dev, &["db"]).ok().json()["drills"][0]["name"], "later");
 
     let head = super::policies::objects(&dev, "heads").remove(0);
     let unreadable = dev.dir().join(format!("backups/heads/{}.1", quoin_types::ClusterId([7; 16])));
@@ -293,4 +295,9 @@ fn a_backup_that_lacks_objects_is_passed_over_and_its_volume_lives_on_in_the_new
     fs::write(unreadable.join(head.file_name().unwrap()), "rubbish").unwrap();
     let said = dev.quoin(&["standby", "create", "--all", "--prefix", "other"]).code(1).stderr;
     assert!(said.contains("a volume may be missing"), "{said}");
+
+    // For a third cluster, both series are another site's.
+    fs::remove_dir_all(unreadable).unwrap();
+    lose_cluster(&mut dev);
+    assert_eq!(dev.json(&["standby", "create", "db"])["volumes"][0]["backup"], "later");
 }

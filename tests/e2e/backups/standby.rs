@@ -1,6 +1,7 @@
 //! Two clusters with one repository: standbys, planned moves, forced promotions and failback.
 
 use super::mover::{metric, until_status_says};
+use super::policies::{objects, run};
 use super::restore::{assert_has, until_unpinned};
 use super::{EXTENT, write};
 use crate::PATIENCE;
@@ -34,7 +35,11 @@ fn start_mover(dev: &Dev) {
 
 /// Waits until the standby `db` has all of a backup, and its snapshot.
 fn until_reached(dev: &Dev, backup: &str) -> Value {
-    until(backup, PATIENCE, || match dev.json(&["standby", "list"])["standbys"][0].take() {
+    until_nth_reached(dev, 0, backup)
+}
+
+fn until_nth_reached(dev: &Dev, index: usize, backup: &str) -> Value {
+    until(backup, PATIENCE, || match dev.json(&["standby", "list"])["standbys"][index].take() {
         standby if standby["backup"]["name"] == backup && standby["copying"].is_null() => Ok(standby),
         standby => Err(standby.to_string()),
     })
@@ -211,4 +216,49 @@ fn a_standby_whose_volume_was_replaced_is_only_promoted_once_it_follows_the_new_
     assert!(second.quoin(&["standby", "create", "--all"]).ok().stdout.contains("no further volume"));
     second.quoin(&["standby", "promote", "db", "--force"]).ok();
     assert_has(&mut second.try_nbd("db").unwrap(), &content);
+}
+
+#[test]
+fn an_incomplete_backup_takes_its_whole_group_back_at_a_promotion() {
+    const GROUP: [&str; 2] = ["db", "db-log"];
+    let (first, second) = two_sites();
+    for volume in GROUP {
+        first.quoin(&["volume", "create", volume, "--size", "1MiB"]).ok();
+    }
+    // Only a policy backs up a group. This returns the name and the content of the run that `command` causes.
+    let back_up = |number: usize, command: &str| {
+        let mut content = vec![0; 1 << 20];
+        for volume in GROUP {
+            write(&mut open(&first, volume), &mut content, 0..4, number as u64);
+        }
+        run(&first, command);
+        let [name, _] = GROUP.map(|volume| {
+            until("the policy's backup", PATIENCE, || {
+                let listed = first.json(&["backup", "list", volume]);
+                listed["backups"][number - 1]["name"]
+                    .as_str()
+                    .map(str::to_owned)
+                    .ok_or_else(|| listed.to_string())
+            })
+        });
+        (name, content)
+    };
+    let (whole, content) =
+        back_up(1, "policy set rare --every 366d --keep 9 --prefix db --group --repository local");
+    second.quoin(&["standby", "create", "--all"]).ok();
+    until_reached(&second, &whole);
+    until_nth_reached(&second, 1, &whole);
+    second.control("stop", "mover-1").ok();
+    // A new member makes the whole group due. It has no data, so the last pack is the log's.
+    let (torn, _) = back_up(2, "volume create db-new --size 1MiB");
+    fs::remove_file(objects(&first, "data").pop().unwrap()).unwrap();
+    start_mover(&second);
+    until_status_says(&second, &format!("a part of backup db-log@{torn} is lost"));
+    until_reached(&second, &torn);
+
+    let ran = second.quoin(&["standby", "promote", "--all", "--force", "--yes"]).ok();
+    assert!(ran.stderr.contains(&format!("db-log@{torn} is incomplete")), "{ran:?}");
+    for volume in GROUP {
+        assert_has(&mut open(&second, volume), &content);
+    }
 }
