@@ -8,8 +8,16 @@ use std::path::Path;
 use std::process::Command;
 
 /// What users may want to read, with the same paths as in the repository, so that links between pages work.
-const DOCUMENTS: [&str; 8] =
-    ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "deploy"];
+const DOCUMENTS: [&str; 8] = [
+    "README.md",
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "LICENSE",
+    "docs",
+    "deploy",
+];
 
 /// Writes the files below `prefix`, which is `/usr` on a system. Its zsh looks for completions in `share/zsh` and this
 /// directory.
