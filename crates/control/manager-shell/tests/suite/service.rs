@@ -98,16 +98,17 @@ async fn a_repeated_attach_takes_nothing_from_a_later_gateway() {
     let (volume, gateway) = ("vol1".to_owned(), "gw-a".to_owned());
     let request =
         v1::AttachRequest { volume, gateway, instance: vec![1; 16], take_over: true, ..Default::default() };
-    let mut epochs = Vec::new();
+    let epochs = std::cell::RefCell::new(Vec::new());
     let last = managers.agent::<(), _>(async |mut client| {
-        epochs.push(client.attach(request.clone()).await?.into_inner().volume.unwrap().epoch);
-        if epochs.len() == 2 {
+        let epoch = client.attach(request.clone()).await?.into_inner().volume.unwrap().epoch;
+        epochs.borrow_mut().push(epoch);
+        if epochs.borrow().len() == 2 {
             attach(&managers, "vol1", "gw-b", true).await?;
         }
         Err(tonic::Status::unavailable("the answer is lost"))
     });
     assert_eq!(last.await.unwrap_err().code(), Code::FailedPrecondition);
-    assert_eq!(epochs, [1, 1]);
+    assert_eq!(epochs.take(), [1, 1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
