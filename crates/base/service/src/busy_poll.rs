@@ -16,6 +16,9 @@
 //!
 //! It also pauses while other threads keep the processor busy. Each yield gives them a whole time slice, and a request
 //! cannot end that by waking this thread, because it is not asleep.
+//!
+//! A write makes all replicas and the gateway poll at the same time. If they share processors, they only yield to each
+//! other. So with writes, it also pauses when most yields run another thread, however briefly.
 
 use crate::busy_time::BusyTime;
 use prometheus_client::metrics::counter::Counter;
@@ -37,6 +40,12 @@ const REQUESTS_MAX: u32 = 4;
 const CHANGES_MAX: u32 = 1;
 /// An average covers about this many samples, and is stored multiplied by it.
 const DEPTH_SCALE: u32 = 8;
+/// A yield that takes this long has run another thread.
+const SHARED_YIELD: Duration = Duration::from_micros(2);
+/// The processor counts as shared when so many more yields have run another thread than not, …
+const SHARED_AFTER: u8 = 8;
+/// … and for this long.
+const SHARED_FOR: Duration = Duration::from_millis(50);
 /// A yield that takes this long has gone to a busy thread, and not to one that handles a request.
 const LONG_YIELD: Duration = Duration::from_millis(1);
 /// No yield counts for more, so that a process that was stopped soon polls again.
@@ -86,6 +95,9 @@ struct Pace {
     changes: Depth,
     /// When enough time will have passed to make up for all long yields.
     repaid_at: Moment,
+    /// Rises with each yield that runs another thread, and falls with each that does not.
+    shared_yields: u8,
+    shared_until: Moment,
 }
 
 /// An average, multiplied by [`DEPTH_SCALE`].
@@ -112,6 +124,8 @@ impl Pace {
             requests: Depth::default(),
             changes: Depth::default(),
             repaid_at: now,
+            shared_yields: 0,
+            shared_until: now,
         }
     }
 
@@ -137,13 +151,20 @@ impl Pace {
 
     fn yielded(&mut self, from: Moment, to: Moment) {
         let took = to.since(from);
+        self.shared_yields =
+            self.shared_yields.saturating_add_signed(if took >= SHARED_YIELD { 1 } else { -1 });
+        if self.shared_yields >= SHARED_AFTER {
+            self.shared_yields = 0;
+            self.shared_until = to + SHARED_FOR;
+        }
         if took >= LONG_YIELD {
             self.repaid_at = self.repaid_at.max(from) + took.min(LOSS_MAX) * LOSS_PARTS;
         }
     }
 
     fn is_crowded(&self) -> bool {
-        self.repaid_at > self.last + LOSS_SPAN
+        let shares_with_copies = self.last < self.shared_until && !self.changes.is_within(0);
+        shares_with_copies || self.repaid_at > self.last + LOSS_SPAN
     }
 
     fn polling_pays(&self) -> bool {
@@ -377,6 +398,21 @@ mod tests {
         assert!(share > 0.019, "a rare long yield does not stop it: {share}");
         pace.yielded(pace.last, pace.last + Duration::from_secs(3600));
         assert!(pace.polling_pays(), "nor does a single very long one");
+    }
+
+    #[test]
+    fn with_writes_it_polls_only_while_it_has_the_processor_to_itself() {
+        let after_yields = |writes: usize, took: Duration| {
+            let mut pace = pace([10; 100], writes);
+            (0..SHARED_AFTER).for_each(|_| pace.yielded(pace.last, pace.last + took));
+            pace
+        };
+        assert!(after_yields(1, SHARED_YIELD / 4).polling_pays());
+        assert!(after_yields(0, SHARED_YIELD).polling_pays(), "reads gain on a shared processor too");
+        let mut shared = after_yields(1, SHARED_YIELD);
+        assert!(!shared.polling_pays());
+        shared.last = shared.last + SHARED_FOR * 2;
+        assert!(shared.polling_pays(), "it tries again");
     }
 
     #[tokio::test(flavor = "current_thread")]
