@@ -2,7 +2,7 @@
 
 use crate::fio;
 use crate::servers::{Server, bytes};
-use crate::workload::{COLD_READ, COLD_READS, COLD_SCAN, Mode, Workload};
+use crate::workload::{COLD_READ, COLD_READS, COLD_SCAN, MANY_COLD_READS, Mode, Workload};
 use benches::clients::{Action, Clients, Limits, Order, Target};
 use benches::usage::come_to_rest;
 use benches::{BLOCK, rate};
@@ -30,13 +30,14 @@ enum Work {
 impl Line {
     /// Reads come first, because storage nodes keep recent small writes in their own memory. The large volume comes
     /// last, so that no other line pays for its segments.
-    pub(crate) fn all() -> [Self; 9] {
+    pub(crate) fn all() -> [Self; 10] {
         let by_fio = |workload: &'static Workload| Self { title: workload.title, work: Work::Fio(workload) };
         let commits =
             |order, threads| Work::Commits(Clients { action: Action::Commit, bytes: 8192, order, threads });
         [
             by_fio(&COLD_READ),
             by_fio(&COLD_READS),
+            by_fio(&MANY_COLD_READS),
             by_fio(&COLD_SCAN),
             Self { title: "commits, one at a time", work: commits(Order::Sequential, 1) },
             Self { title: "commits, 16 at once", work: commits(Order::Random, 16) },

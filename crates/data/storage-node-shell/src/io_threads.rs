@@ -103,7 +103,7 @@ pub(super) struct IoThreads {
 }
 
 impl IoThreads {
-    pub(super) fn start(queueing: Queueing, cores: usize) -> io::Result<(Self, Finished)> {
+    pub(super) fn start(queueing: Queueing) -> io::Result<(Self, Finished)> {
         let (done, done_in) = unbounded_channel();
         let places = Jobs::new();
         spawn_several("place", PLACERS, &places, &done, |job: PlaceJob| Done::Place(job.run()))?;
@@ -122,6 +122,7 @@ impl IoThreads {
             Done::Scrub(Box::new(job))
         })?;
         let reads = Jobs::new();
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         for number in 0..(cores / 2).clamp(READERS_MIN, READERS_MAX) {
             let jobs = reads.out();
             let done = done.clone();

@@ -157,9 +157,8 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     };
     metrics.set_ready();
     let queueing = started.dir.queueing();
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let (threads, mut done) =
-        IoThreads::start(queueing, cores).map_err(RunError::io("cannot start the I/O threads"))?;
+        IoThreads::start(queueing).map_err(RunError::io("cannot start the I/O threads"))?;
     let routes = Routes {
         memory: SharedMemory::new(started.node.engine().landing().clone(), local.is_some(), loans),
         local_sockets: config.local_sockets.clone(),
@@ -193,7 +192,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     tokio::task::spawn_local(manager::run(shell.clone(), config.heartbeat_interval, started.cataloguer));
     tokio::task::spawn_local(connection::accept(shell.clone(), Listeners { tcp: listener, local }));
     tokio::task::spawn_local(tick(shell.clone(), metrics));
-    tokio::task::spawn_local(queued_reads::run(shell.clone(), queueing, cores));
+    tokio::task::spawn_local(queued_reads::run(shell.clone(), queueing));
     let scrubbing = shell.clone();
     let progress = move || scrubbing.node.borrow().as_ref().map(Node::scrub_progress);
     let scrub_saved = tokio::task::spawn_local(scrub_file::keep(started.dir, progress, stopping.clone()));

@@ -15,9 +15,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 
-/// With more reads in flight, new ones go to the reading threads, unless there is only one core.
-const OWN_READS_MAX: usize = 8;
-/// Submitting can block if the device's queue is full, so there must be fewer than that holds.
+/// With more reads in flight, new ones go to the reading threads. Submitting can block if the device's queue is full, so
+/// this must be less than that holds.
 const DEPTH: usize = 32;
 
 #[derive(Default)]
@@ -44,7 +43,7 @@ impl QueuedReads {
 }
 
 /// Starts the reads after the tasks that were ready have run, and passes them to the node as they end.
-pub(super) async fn run(shell: Rc<Shell>, queueing: Queueing, cores: usize) {
+pub(super) async fn run(shell: Rc<Shell>, queueing: Queueing) {
     if queueing == Queueing::Unsupported {
         return;
     }
@@ -63,9 +62,9 @@ pub(super) async fn run(shell: Rc<Shell>, queueing: Queueing, cores: usize) {
     let mut is_signalled = false;
     loop {
         let load = shell.threads.awaited();
-        let is_busy = cores > 1 && reads.count() + load.requests - load.changes > OWN_READS_MAX;
+        let is_busy = reads.count() + load.requests - load.changes > DEPTH;
         let new = reads.new.take();
-        if is_busy || new.len() > queue.room() {
+        if is_busy {
             shell.threads.read_queued(new);
         } else {
             new.into_iter().for_each(|job| job.add_to(&mut queue));
