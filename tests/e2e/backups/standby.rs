@@ -219,7 +219,7 @@ fn a_standby_whose_volume_was_replaced_is_only_promoted_once_it_follows_the_new_
 }
 
 #[test]
-fn an_incomplete_backup_takes_its_whole_group_back_at_a_promotion() {
+fn an_incomplete_backup_takes_its_whole_group_back() {
     const GROUP: [&str; 2] = ["db", "db-log"];
     let (first, second) = two_sites();
     for volume in GROUP {
@@ -260,5 +260,13 @@ fn an_incomplete_backup_takes_its_whole_group_back_at_a_promotion() {
     assert!(ran.stderr.contains(&format!("db-log@{torn} is incomplete")), "{ran:?}");
     for volume in GROUP {
         assert_has(&mut open(&second, volume), &content);
+        second.quoin(&["volume", "delete", volume, "--force", "--yes"]).ok();
+    }
+
+    // New standbys go back together too, although the new member has only the later instant.
+    let created = second.json(&["standby", "create", "--all"]);
+    for (index, volume) in GROUP.into_iter().enumerate() {
+        assert_eq!(created["volumes"][index]["volume"], volume);
+        assert_eq!(created["volumes"][index]["backup"], whole, "{volume}");
     }
 }

@@ -71,6 +71,16 @@ struct Plan<'a> {
     existing: Option<&'a v1::Volume>,
 }
 
+impl Plan<'_> {
+    fn is_new_in_group(&self) -> bool {
+        self.existing.is_none() && self.backup.about.group.is_some()
+    }
+
+    fn reference(&self, repository: &str) -> v1::BackupRef {
+        reference(repository.to_owned(), self.listed.series, &self.backup.about.volume.name, self.backup)
+    }
+}
+
 pub(super) async fn run(client: &Client, args: &CreateArgs) -> Result<Report, Failure> {
     let (repository, mut listed) =
         movers::list(client, args.repository.as_deref(), args.series, args.volume.as_deref()).await?;
@@ -113,6 +123,10 @@ pub(super) async fn run(client: &Client, args: &CreateArgs) -> Result<Report, Fa
     let consequences: String = plans.iter().filter(|plan| plan.existing.is_some()).map(consequence).collect();
     if !consequences.is_empty() && !args.yes {
         insist(&consequences, "Continue?")?;
+    }
+    if plans.len() > 1 {
+        let checking = rehearse_groups(client, args, &repository, listed.clone(), &mut plans);
+        Progress::spinner(client.output).during("checking the backups".to_owned(), checking).await;
     }
     for mut plan in plans {
         let name = plan.name;
@@ -184,6 +198,61 @@ fn consequence(Plan { name, listed, backup, .. }: &Plan<'_>) -> String {
     )
 }
 
+/// Tries the backups of groups before any standby is created, because an incomplete one takes its whole group back to an
+/// earlier instant. Other failures are left for the creation to report.
+async fn rehearse_groups(
+    client: &Client,
+    args: &CreateArgs,
+    repository: &str,
+    mut left: Vec<Listed>,
+    plans: &mut [Plan<'_>],
+) {
+    let mut passes = Passes::allowed_if(true);
+    let mut tried = BTreeSet::new();
+    loop {
+        let mut has_passed = false;
+        for plan in plans.iter().filter(|plan| plan.is_new_in_group()) {
+            let backup = (plan.listed.series, plan.backup.id);
+            if tried.insert(backup)
+                && let Err(failure) = rehearse(client, args, repository, plan).await
+            {
+                has_passed |= passes.pass_over(left.iter_mut(), &[backup], failure).is_ok();
+            }
+        }
+        if !has_passed {
+            return;
+        }
+        for plan in plans.iter_mut().filter(|plan| plan.is_new_in_group()) {
+            let listed = plan.listed;
+            let own = left.iter().find(|one| one.series == listed.series).expect("it was chosen from these");
+            let next = newest(&own.backups).map(|last| first_backup(&left, own, last).id);
+            plan.backup = listed.backups.iter().find(|one| Some(one.id) == next).unwrap_or(plan.backup);
+        }
+    }
+}
+
+async fn rehearse(
+    client: &Client,
+    args: &CreateArgs,
+    repository: &str,
+    plan: &Plan<'_>,
+) -> Result<v1::RestorePlan, Failure> {
+    let request = v1::PlanRestoreRequest { restore: Some(restoring(client, args, repository, plan).await?) };
+    Ok(while_pending(async || client.ask(Cluster::plan_restore, request.clone()).await).await?)
+}
+
+async fn restoring(
+    client: &Client,
+    args: &CreateArgs,
+    repository: &str,
+    plan: &Plan<'_>,
+) -> Result<v1::RestoreVolumeRequest, Failure> {
+    let mut wanted = args.settings.request(client, plan.name, None, None).await?;
+    wanted.placement = wanted.placement.or(args.anywhere.then(v1::Placement::default));
+    let backup = Some(plan.reference(repository));
+    Ok(v1::RestoreVolumeRequest { volume: Some(wanted), backup, ..Default::default() })
+}
+
 /// Passes over backups that lack objects. An existing volume only goes to the backup that was confirmed.
 async fn create_from_whole(
     client: &Client,
@@ -211,15 +280,13 @@ async fn create(
     repository: &str,
     plan: &Plan<'_>,
 ) -> Result<v1::Volume, Failure> {
-    let Plan { name, listed, backup, existing } = *plan;
-    let backup = Some(reference(repository.to_owned(), listed.series, &backup.about.volume.name, backup));
-    let Some(existing) = existing else {
-        let mut wanted = args.settings.request(client, name, None, None).await?;
-        wanted.placement = wanted.placement.or(args.anywhere.then(v1::Placement::default));
-        let restore = Some(v1::RestoreVolumeRequest { volume: Some(wanted), backup, ..Default::default() });
+    let Some(existing) = plan.existing else {
+        let restore = Some(restoring(client, args, repository, plan).await?);
         let request = v1::CreateStandbyRequest { restore };
         return Ok(while_pending(async || client.ask(Cluster::create_standby, request.clone()).await).await?);
     };
+    let name = plan.name;
+    let backup = Some(plan.reference(repository));
     let notices = own_series(client, Some(repository), existing).await?.as_ref().map_or(0, summary);
     let request = v1::ConvertToStandbyRequest { volume: name.to_owned(), backup, notices };
     let volume =

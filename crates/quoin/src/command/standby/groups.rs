@@ -7,15 +7,23 @@ use quoin_mover::{Listed, newest_together};
 /// A standby does not go back further than this for its group's sake without being asked.
 pub(super) const SETBACK_MS_MAX: u64 = 24 * 3600 * 1000;
 
-/// The backup that a new standby begins with: its `newest`, unless others of its group are still uploading that instant.
+/// The backup that a new standby begins with: its `newest`, unless others of its group have no sound one of that instant.
 pub(super) fn first_backup<'a>(all: &'a [Listed], own: &'a Listed, newest: &'a Backup) -> &'a Backup {
     let Some(group) = &newest.about.group else { return newest };
-    let is_member = |one: &&Listed| {
-        one.series.cluster == own.series.cluster && group.volumes.contains(&one.series.volume.0)
+    let together = |volumes: &[u64]| {
+        let is_member = |one: &&Listed| {
+            one.series.cluster == own.series.cluster && volumes.contains(&one.series.volume.0)
+        };
+        let members = std::iter::once(own).chain(all.iter().filter(is_member));
+        let members: Vec<&'a [Backup]> = members.map(|one| one.backups.as_slice()).collect();
+        newest_together(&members).map(|backups| backups[0])
     };
-    let members = std::iter::once(own).chain(all.iter().filter(is_member));
-    let members: Vec<&[Backup]> = members.map(|one| one.backups.as_slice()).collect();
-    newest_together(&members).map_or(newest, |together| together[0])
+    // A volume that has just joined has no earlier instant, which must not keep the others from going back together.
+    let earlier = own.backups.iter().rev().filter_map(|one| one.about.group.as_ref());
+    let mut memberships =
+        Vec::from_iter(std::iter::once(group).chain(earlier).map(|one| one.volumes.as_slice()));
+    memberships.dedup();
+    memberships.into_iter().find_map(together).unwrap_or(newest)
 }
 
 /// A backup that each standby has completely, all of the newest instant that they share.
