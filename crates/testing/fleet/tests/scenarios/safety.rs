@@ -89,7 +89,8 @@ fn a_volume_whose_undamaged_copies_share_a_machine_cannot_lose_that_machine() {
     fleet.nodes[1].set_machine("machine-1");
     fleet.nodes[1].start();
     fleet.until(MINUTE, |fleet| fleet.state().stop_together(NodeId(1), NodeId(2)));
-    fleet.nodes[2..].iter_mut().for_each(|node| node.damaged = [(1, 1)].into());
+    let id = fleet.state().volumes().keys().next().unwrap().0;
+    fleet.nodes[2..].iter_mut().for_each(|node| node.damaged = [(id, 1)].into());
     fleet.run(10 * SECOND);
     maintenance::assert_refused(&mut fleet, 1, "only damaged copies left");
     assert_eq!(summaries(&mut fleet, Vec::new()), [(Condition::Unknown, 2)]);
