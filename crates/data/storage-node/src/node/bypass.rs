@@ -18,8 +18,9 @@ const SPEED_FAST: u8 = 4;
 const SPEED_AT_START: u8 = 10;
 /// A miss adds one to a replica's coldness, and a hit takes away this much. So it stays cold below one hit in five.
 const HIT_WEIGHT: u8 = 4;
-const COLD: u8 = 8;
-const COLDNESS_MAX: u8 = 16;
+/// High enough that a few misses in a row do not end the caching of data that is mostly cached.
+const COLD: u8 = 32;
+const COLDNESS_MAX: u8 = 48;
 /// One in so many reads of a cold replica goes through the cache. That measures the hit rate, and raises it if the data
 /// fits there.
 const SAMPLE_ONE_IN: u64 = 32;
@@ -133,9 +134,9 @@ mod tests {
     #[test]
     fn cold_data_bypasses_the_cache_until_it_is_read_again() {
         let mut bypass = Bypass::new(DirectReads::WhenCold);
-        let mut cached = [false; 500];
-        assert!(pass(&mut bypass, &mut cached) > 450);
-        assert!(pass(&mut bypass, &mut cached) < 50);
+        let mut cached = [false; 1000];
+        assert!(pass(&mut bypass, &mut cached) > 900);
+        assert!(pass(&mut bypass, &mut cached) < 100);
     }
 
     #[test]

@@ -135,16 +135,16 @@ fn only_a_fast_disk_gets_direct_reads() {
         (DirectReads::WhenCold, 600, false),
         (DirectReads::Never, 80, false),
     ] {
-        let mut test = Test::new(32, mode);
+        let mut test = Test::new(64, mode);
         let mut any_for_queue = false;
-        for extent in 0..32 {
+        for extent in 0..64 {
             let job = test.job(extent);
             any_for_queue |= job.is_for_queue();
             test.rig.now = test.rig.now + Duration::from_micros(read_us);
             test.rig.carry_out(Output::Read(job));
             test.rig.end_batch();
         }
-        assert_eq!((any_for_queue, test.served()), (expected, 32), "{mode:?}, {read_us} µs");
+        assert_eq!((any_for_queue, test.served()), (expected, 64), "{mode:?}, {read_us} µs");
     }
 }
 
