@@ -52,6 +52,11 @@ impl Site {
             roles.start_process("storage-node", &node, &config);
         }
         let gateway = roles.start_gateway("gateway");
+        // A new disk defers no map entries until the managers have raised its format.
+        until("the disk's format to be raised", PATIENCE, || {
+            let format = roles.metric("node-1", "quoin_storage_node_disk_format")?;
+            (format >= 3.0).then_some(()).ok_or(format.to_string())
+        });
         Self { roles, disks, dir, gateway, files, speed, span }
     }
 
