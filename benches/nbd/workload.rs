@@ -174,7 +174,7 @@ pub(crate) const COLD_READ: Workload =
 pub(crate) const COLD_READS: Workload =
     Workload { title: "cold reads of 4 KiB, 32 at once", outstanding: 32, ..COLD_READ };
 pub(crate) const MANY_COLD_READS: Workload =
-    Workload { title: "cold reads of 4 KiB, 256 at once", outstanding: 256, ..COLD_READ };
+    Workload { title: "cold reads of 4 KiB from one copy, 256 at once", outstanding: 256, ..COLD_READ };
 pub(crate) const COLD_SCAN: Workload = Workload {
     title: "a cold scan, 128 KiB at a time",
     pattern: "read",

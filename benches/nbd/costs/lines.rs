@@ -21,6 +21,8 @@ pub(crate) struct Line {
 enum Work {
     /// All requests share one connection.
     Fio(&'static Workload),
+    /// The same on a volume with one copy, so that one disk gets them all.
+    OneDisk(&'static Workload),
     /// Each client has its own.
     Commits(Clients),
     /// On a volume of this size, after each segment was written and flushed.
@@ -37,7 +39,7 @@ impl Line {
         [
             by_fio(&COLD_READ),
             by_fio(&COLD_READS),
-            by_fio(&MANY_COLD_READS),
+            Self { title: MANY_COLD_READS.title, work: Work::OneDisk(&MANY_COLD_READS) },
             by_fio(&COLD_SCAN),
             Self { title: "commits, one at a time", work: commits(Order::Sequential, 1) },
             Self { title: "commits, 16 at once", work: commits(Order::Random, 16) },
@@ -57,14 +59,16 @@ impl Line {
     /// The size of its requests, if they are cold reads.
     pub(super) fn cold_bytes(self) -> Option<f64> {
         match self.work {
-            Work::Fio(workload) if workload.is_cold => Some(f64::from(workload.block_bytes)),
+            Work::Fio(workload) | Work::OneDisk(workload) if workload.is_cold => {
+                Some(f64::from(workload.block_bytes))
+            }
             _ => None,
         }
     }
 
     pub(super) fn rate(self, per_second: f64) -> String {
         match self.work {
-            Work::Fio(workload) => rate(per_second, workload.block_bytes.into()),
+            Work::Fio(workload) | Work::OneDisk(workload) => rate(per_second, workload.block_bytes.into()),
             _ => rate(per_second, 0),
         }
     }
@@ -97,14 +101,18 @@ impl<'a> Client<'a> {
             Work::Flushes { volume_bytes } => written_volume(dev, volume_bytes),
             _ => dev.nbd(),
         };
-        Self { dev, line, server: Server::quoin(dev, Mode::Flush), nbd }
+        let server = match line.work {
+            Work::OneDisk(_) => single_copy(dev),
+            _ => Server::quoin(dev, Mode::Flush),
+        };
+        Self { dev, line, server, nbd }
     }
 
     /// Includes the work that writes leave behind, so that it counts for them and disturbs no other turn.
     pub(super) fn turn(&mut self, seconds: u32) -> Done {
         let span = Duration::from_secs(seconds.into());
         match self.line.work {
-            Work::Fio(workload) => {
+            Work::Fio(workload) | Work::OneDisk(workload) => {
                 if workload.is_cold {
                     self.server.cool();
                 }
@@ -138,6 +146,14 @@ impl<'a> Client<'a> {
         come_to_rest(&self.dev.dir());
         self.server.write_back();
     }
+}
+
+fn single_copy(dev: &Dev) -> Server {
+    dev.quoin(&["volume", "create", "single", "--size", &bytes().to_string(), "--copies", "1"]).ok();
+    let server = Server::export(dev, "single");
+    fio::prefill(&server);
+    come_to_rest(&dev.dir());
+    server
 }
 
 fn written_volume(dev: &Dev, volume_bytes: u64) -> Nbd {
