@@ -60,6 +60,10 @@ fn claims_are_cloned_and_restored_even_after_their_source_is_deleted() {
     plugin.unpublish(&id, "gateway-a").unwrap();
     (0..2).for_each(|_| plugin.delete(&id).unwrap());
     assert!(listed(&plugin).keys().eq([&copy.volume_id]));
+    let all = roles.json(&["volume", "list", "--all"]);
+    let volumes = all["volumes"].as_array().unwrap().iter();
+    let marks: Vec<_> = volumes.filter_map(|one| one["labels"][quoin_csi::DELETED_LABEL].as_str()).collect();
+    assert_eq!(marks, [id.as_str()], "the operator cleans up only what Kubernetes has deleted");
     assert_eq!([snapshots(&plugin, ""), snapshots(&plugin, &id)], [[snapshot.clone()], [snapshot.clone()]]);
     assert_eq!(plugin.create_from("copy", 0, &block(), &id).unwrap(), copy, "a retry");
     refused(plugin.create_from("none", SIZE, &block(), &id), Code::NotFound, "deleted");

@@ -15,7 +15,7 @@ mod identity;
 pub mod node;
 mod server;
 
-pub use claim_record::{CLAIM_LABEL, ClaimRecord, NAMESPACE_LABEL};
+pub use claim_record::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL};
 pub use handle::{SnapshotHandle, VolumeHandle};
 
 use access::Access;

@@ -9,7 +9,7 @@ use crate::{Error, Operator, Result};
 use kube::api::ListParams;
 use quoin_api::v1::{Snapshot, Volume};
 use quoin_cluster::is_leftover;
-use quoin_csi::{ClaimRecord, SnapshotHandle};
+use quoin_csi::{DELETED_LABEL, SnapshotHandle, VolumeHandle};
 use quoin_types::SnapshotId;
 use std::collections::BTreeMap;
 
@@ -63,12 +63,13 @@ async fn look(operator: &Operator<'_>, known: &mut Leftovers) -> Result<()> {
     Ok(())
 }
 
-/// With another reclaim policy, it was a person who deleted the volume and chose to keep its snapshots.
+/// Without the label, it may have been a person who deleted the volume and chose to keep its snapshots. The recorded
+/// reclaim policy cannot tell, because it may have been changed since.
 fn may_go(volume: &Volume, snapshot: &Snapshot) -> bool {
     volume.retained
         && is_leftover(&snapshot.name)
         && snapshot.holds.is_empty()
-        && ClaimRecord::read(&volume.labels).is_some_and(|claim| claim.reclaim_policy == "Delete")
+        && volume.labels.get(DELETED_LABEL) == Some(&VolumeHandle::from(volume.reference()).to_string())
 }
 
 /// Takes out those that a VolumeSnapshotContent names. This does not accept a stale list from the server's cache.

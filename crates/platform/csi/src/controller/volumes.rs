@@ -4,7 +4,7 @@ use super::parameters::{Parameters, sizes, valid};
 use super::source::{Origin, Source};
 use super::{ask, capacity, if_found, lists, names, read_only, refused_with};
 use crate::v1::*;
-use crate::{Access, Claim, Deadline, HoldHandle, VolumeHandle, required};
+use crate::{Access, Claim, DELETED_LABEL, Deadline, HoldHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
 use quoin_rpc::{Managers, Refusal};
@@ -210,9 +210,20 @@ async fn delete_unused(managers: &Managers, handle: VolumeHandle) -> Result<api:
     let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
     match ask!(managers, delete_volume, unused.clone()).await {
         Err(status) if Refusal::from(&status).code == "has_snapshots" => {
+            mark_as_deleted(managers, handle).await?;
             ask!(managers, retain_volume, api::RetainVolumeRequest { delete: Some(unused) }).await
         }
         deleted => deleted,
+    }
+}
+
+/// Tells the operator that it may clean up. If the label is refused, the snapshots just stay.
+async fn mark_as_deleted(managers: &Managers, handle: VolumeHandle) -> Result<()> {
+    let set_labels = [(DELETED_LABEL.to_owned(), handle.to_string())].into();
+    let request = api::ModifyVolumeRequest { volume: Some(handle.into()), set_labels, ..Default::default() };
+    match ask!(managers, modify_volume, request).await {
+        Err(status) if quoin_rpc::is_unreachable(&status) => Err(status),
+        _ => Ok(()),
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::support::{World, handle};
 use quoin_api::v1::{Snapshot, Volume};
 use quoin_cluster::Labels;
-use quoin_csi::ClaimRecord;
+use quoin_csi::{ClaimRecord, DELETED_LABEL};
 use serde_json::json;
 use std::time::Duration;
 
@@ -20,11 +20,13 @@ fn retained(id: u64, snapshot: &str, reclaim_policy: &str) -> Volume {
         reclaim_policy: reclaim_policy.to_owned(),
         ..ClaimRecord::default()
     };
+    let mut labels = claim.changes(&Labels::new()).0;
+    labels.insert(DELETED_LABEL.to_owned(), handle(id));
     Volume {
         id,
         name: format!("pvc~{id}"),
         retained: true,
-        labels: claim.changes(&Labels::new()).0,
+        labels,
         snapshots: vec![Snapshot { id, name: snapshot.to_owned(), ..Snapshot::default() }],
         ..Volume::default()
     }
@@ -53,13 +55,18 @@ async fn deleted_after(world: &World, looks: u64) -> Vec<String> {
 async fn a_leftover_goes_after_a_day_in_which_nobody_has_wanted_it() {
     let mut held = retained(3, MARK, "Delete");
     held.snapshots[0].holds.push("keep".to_owned());
+    // Their recorded reclaim policies are out of date.
+    let deleted_by_kubernetes = retained(1, MARK, "Retain");
+    let mut deleted_by_hand = retained(5, MARK, "Delete");
+    deleted_by_hand.labels.remove(DELETED_LABEL);
+    let restored = Volume { labels: deleted_by_kubernetes.labels.clone(), ..retained(6, MARK, "Delete") };
     let world = world(vec![
-        retained(1, MARK, "Delete"),
+        deleted_by_kubernetes,
         retained(2, MARK, "Delete"),
         held,
         retained(4, "monday", "Delete"),
-        retained(5, MARK, "Retain"),
-        Volume { labels: Labels::new(), ..retained(6, MARK, "Delete") },
+        deleted_by_hand,
+        restored,
         Volume { retained: false, ..retained(7, MARK, "Delete") },
     ])
     .await;
