@@ -58,6 +58,11 @@ impl Eras {
         self.rollbacks.last().map(|last| last.to).or(self.origin)
     }
 
+    /// The epoch that took a mark is the last of its era.
+    pub(super) fn era_of(&self, epoch: u64, windows: &Windows) -> usize {
+        self.rollbacks.iter().filter(|one| windows.epoch_of(one.mark) < epoch).count()
+    }
+
     /// Checks the history of a volume, and its snapshots.
     pub(super) fn check(
         &self,
@@ -66,8 +71,7 @@ impl Eras {
         contents: &Contents,
     ) -> Result<(), String> {
         replaced_gateways_show_nothing(history)?;
-        // The epoch that took a mark is the last of its era.
-        let era_of = |epoch| self.rollbacks.iter().filter(|one| windows.epoch_of(one.mark) < epoch).count();
+        let era_of = |epoch| self.era_of(epoch, windows);
         for operation in
             history.operations().iter().filter(|it| it.end_ns.is_some() && it.what != What::Flush)
         {

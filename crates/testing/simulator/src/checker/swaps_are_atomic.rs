@@ -12,21 +12,22 @@ pub(crate) struct Swap {
     pub(crate) has_matched: bool,
 }
 
-pub(super) fn check(swaps: &[Swap], history: &History) -> Result<(), String> {
+/// A rollback brings values back too, so only operations between the same two are compared.
+pub(super) fn check(swaps: &[Swap], history: &History, era_of: impl Fn(u64) -> usize) -> Result<(), String> {
     for (index, Swap { comparison, has_matched }) in swaps.iter().enumerate() {
         if matches!(comparison.what, What::Read { value: 0, .. }) {
             continue;
         }
-        let rival =
-            swaps[..index].iter().find(|other| other.has_matched && other.comparison.what == comparison.what);
+        let is_same = |other: &Operation| {
+            other.what == comparison.what && era_of(other.epoch) == era_of(comparison.epoch)
+        };
+        let rival = swaps[..index].iter().find(|other| other.has_matched && is_same(&other.comparison));
         if let Some(rival) = rival.filter(|_| *has_matched) {
             return Err(format!("two swaps replace one value:\n  {}\n  {comparison}", rival.comparison));
         }
         // A client only expects what was there before it asked. A lossy attachment may bring that back.
         let shows_it_later = |read: &&Operation| {
-            read.what == comparison.what
-                && Some(read.start_ns) > comparison.end_ns
-                && history.lossy().is_empty()
+            is_same(read) && Some(read.start_ns) > comparison.end_ns && history.lossy().is_empty()
         };
         if !has_matched && let Some(read) = history.operations().iter().find(shows_it_later) {
             return Err(format!(

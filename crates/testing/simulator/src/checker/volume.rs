@@ -77,7 +77,7 @@ impl VolumeObserver {
     fn check_sessions(&mut self) -> Result<(), String> {
         self.replaced.check(&self.history)?;
         self.abandoned.add_to(&mut self.history);
-        swaps_are_atomic::check(&self.swaps, &self.history)?;
+        swaps_are_atomic::check(&self.swaps, &self.history, |epoch| self.eras.era_of(epoch, &self.windows))?;
         self.registrations.check()
     }
 }
