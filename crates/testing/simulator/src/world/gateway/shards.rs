@@ -114,10 +114,15 @@ impl World {
     }
 
     pub(super) fn take_message(&mut self, index: usize, shard: Shard) {
-        if let Some((_, message)) =
-            self.running_gateway(index).and_then(|one| one.shards[shard.0].messages.pop_front())
+        let now = self.now;
+        while let Some(running) = self.running_gateway(index)
+            && let Some((_, message)) = running.shards[shard.0].messages.pop_front_if(|(at, _)| *at <= now)
         {
             message(self);
+            // Each message has its own timer. But healing ends a pause before the timers that it has put off.
+            if !self.healed {
+                break;
+            }
         }
     }
 
