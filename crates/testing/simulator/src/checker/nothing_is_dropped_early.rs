@@ -65,7 +65,9 @@ impl Copies {
         if self.last.get(&volume.id).is_some_and(|last| last.revision == volume.revision) {
             return Ok(());
         }
-        self.have_voted.extend(volume.segments.iter().flat_map(Segment::voters).map(|voter| voter.id));
+        // No gateway knows the segments by which a volume is still growing, so their copies hold nothing.
+        let voters = volume.served_segments().iter().flat_map(Segment::voters);
+        self.have_voted.extend(voters.map(|voter| voter.id));
         let Some(last) = self.last.insert(volume.id, volume.clone()).filter(|_| keep_outdated) else {
             return Ok(());
         };
