@@ -4,7 +4,7 @@ use quoin_e2e::clock::think;
 use quoin_e2e::iscsi::Disk;
 use quoin_e2e::network::Link;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::roles::{SlowDisk, free_address};
+use quoin_e2e::roles::{SlowDisk, free_address, two_machines};
 use quoin_e2e::{Cluster, Qemu, Roles};
 use std::fs;
 use std::net::SocketAddr;
@@ -51,7 +51,17 @@ const ON_NETWORK: Scenario = Scenario {
     ..NO_FAULT
 };
 
-pub(crate) const SCENARIOS: [Scenario; 11] = [
+/// Each round has its leader on another machine.
+const TWO_MACHINES: Scenario = Scenario {
+    start: || {
+        let (roles, address) = two_machines::start(Roles::setup().for_benchmarks(), VOLUME);
+        Rig { address, export: VOLUME, _qemu: None, slow_disk: None, roles }
+    },
+    prepare: |rig, round| two_machines::lead_from(&rig.roles, round % 3 + 1),
+    ..ON_NETWORK
+};
+
+pub(crate) const SCENARIOS: [Scenario; 15] = [
     NO_FAULT,
     Scenario {
         name: "a storage node is killed",
@@ -122,6 +132,33 @@ pub(crate) const SCENARIOS: [Scenario; 11] = [
         },
         begin: |rig, _| rig.roles.kill(OTHER_GATEWAY),
         end: |rig, _| rig.roles.start_again("gateway", OTHER_GATEWAY),
+    },
+    Scenario {
+        name: "two machines: the other one shuts down",
+        begin: |rig, _| two_machines::OTHER.iter().for_each(|process| rig.roles.end(process, Signal::TERM)),
+        end: |rig, _| {
+            rig.roles.start_again("cluster-manager", "manager-2");
+            rig.roles.start_again("storage-node", "node-2");
+        },
+        ..TWO_MACHINES
+    },
+    Scenario {
+        name: "two machines: the other one vanishes",
+        begin: |rig, _| {
+            two_machines::OTHER.iter().for_each(|process| rig.roles.signal(process, Signal::STOP))
+        },
+        end: |rig, _| two_machines::OTHER.iter().for_each(|process| rig.roles.signal(process, Signal::CONT)),
+        ..TWO_MACHINES
+    },
+    Scenario {
+        name: "two machines: their link is cut",
+        begin: |rig, _| two_machines::cut(&rig.roles, Link::PARTITION),
+        ..TWO_MACHINES
+    },
+    Scenario {
+        name: "two machines: their link is cut one way",
+        begin: |rig, _| two_machines::cut(&rig.roles, Link::NO_REQUESTS),
+        ..TWO_MACHINES
     },
 ];
 

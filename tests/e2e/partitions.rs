@@ -5,6 +5,7 @@ use quoin_e2e::load::Plan;
 use quoin_e2e::network::Link;
 use quoin_e2e::pattern::{self, BLOCK};
 use quoin_e2e::processes::Signal;
+use quoin_e2e::roles::two_machines;
 use quoin_e2e::sockets::Connection;
 use quoin_e2e::{Cluster, Nbd, Record, Roles, clock, until};
 use std::time::Duration;
@@ -123,4 +124,22 @@ fn attached_volumes_work_while_no_manager_can_be_reached() {
     roles.until_healthy();
     assert_eq!(clients.stop().errors, [""; 0], "no client may see an error");
     record.verify(&mut Nbd::open(address, "v").unwrap());
+}
+
+/// The gateway watches the manager beside it. That one loses its leader, and never learns that a copy may go on alone.
+#[test]
+fn one_of_two_servers_goes_on_when_the_link_to_the_other_and_its_leader_is_cut() {
+    let (roles, address) = two_machines::start(Roles::setup(), "v");
+    let record = Record::default();
+    let clients = record.clients(address, "v", PLAN);
+    let mut nbd = Nbd::open(address, "v").unwrap();
+    clients.until_more(100, PATIENCE);
+    two_machines::lead_from(&roles, 2);
+    roles.until_healthy();
+    two_machines::cut(&roles, Link::PARTITION);
+    write_and_read(&mut nbd);
+    roles.network().heal();
+    roles.until_healthy();
+    assert_eq!(clients.stop().errors, [""; 0], "no client may see an error");
+    record.verify(&mut nbd);
 }

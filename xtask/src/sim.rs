@@ -22,6 +22,8 @@ const SEEDS: &[(&str, &str)] = &[
     ("reconnects", "25"),
     ("repairs", "25"),
     ("shrink", "25"),
+    ("cut-link", "10"),
+    ("pairs", "15"),
     ("snapshots", "25"),
     ("readers", "25"),
     ("rotten-readers", "10"),

@@ -2,6 +2,7 @@
 
 mod setup;
 mod slow_disk;
+pub mod two_machines;
 
 pub use setup::{Setup, Version};
 pub use slow_disk::SlowDisk;

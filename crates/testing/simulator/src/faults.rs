@@ -9,6 +9,8 @@ use serde::Deserialize;
 
 /// Time enough for clients to connect and make a few requests.
 const TURN_BACK_AFTER: Nanos = 200 * MILLISECOND;
+/// A link that flaps works for at least this long.
+const LINK_UP_MIN: Nanos = 100 * MILLISECOND;
 /// How many clients read snapshots in one series, which lasts through several other faults.
 const SERIES_CLIENTS: usize = 12;
 
@@ -24,6 +26,9 @@ pub(crate) enum Kind {
     OneWayPartition,
     /// A storage node's machine is cut off from all others.
     IsolateNode,
+    /// A storage node still reaches the managers, but no gateway and no other node: in one direction or both, once or
+    /// again and again.
+    CutLink,
     /// Messages between two machines are slow.
     SlowLink,
     KillNode,
@@ -147,6 +152,7 @@ pub(crate) enum Fault {
     Partition,
     OneWay,
     Isolation,
+    CutAgain,
     SlowLinks,
     SlowDisk,
     Disk,
@@ -260,6 +266,8 @@ impl World {
                 }
                 self.end_later(Fault::Isolation, machine, 0, time);
             }
+            Kind::CutLink if self.setup.only_cuts_a_link => self.cut_link(0),
+            Kind::CutLink => self.cut_link(node),
             Kind::KillNode => self.kill(Process::Node(node), time),
             Kind::KillGateway => self.kill(Process::Gateway(gateway), time),
             Kind::KillAll => {
@@ -452,6 +460,32 @@ impl World {
         }
     }
 
+    /// Some cuts end before a gateway notices, some while the managers act on them, and some long afterwards.
+    fn cut_link(&mut self, node: usize) {
+        if self.healed || self.now < self.link_cut_until {
+            return;
+        }
+        let here = self.nodes[node].machine;
+        let time = self.fault_random.pick(&[50, 2_900, 3_300, 8_000]) * MILLISECOND
+            + self.fault_random.below(500 * MILLISECOND);
+        let (inbound, outbound) = self.fault_random.pick(&[(true, true), (true, false), (false, true)]);
+        let others = self.nodes.iter().map(|node| node.machine);
+        let others: Vec<_> = others.chain(self.gateways.iter().map(|gateway| gateway.machine)).collect();
+        for other in others {
+            let ways = [inbound.then_some((other, here)), outbound.then_some((here, other))];
+            for (from, to) in ways.into_iter().flatten() {
+                self.block(from, to);
+                self.end_later(Fault::OneWay, from, to, time);
+            }
+        }
+        // The next cut may hit the copy while it catches up, or gets its vote back.
+        let until_next = time + self.fault_random.between(LINK_UP_MIN, 2 * SECOND);
+        self.link_cut_until = self.now + until_next;
+        if self.fault_random.permille(500) {
+            self.end_later(Fault::CutAgain, node, 0, until_next);
+        }
+    }
+
     fn cut_manager(&mut self, index: usize, time: Nanos) {
         self.managers.apart_until = self.now + time;
         let machine = self.managers.members[index].machine;
@@ -485,6 +519,7 @@ impl World {
                     self.unblock(other, a);
                 }
             }
+            Fault::CutAgain => self.cut_link(a),
             Fault::SlowLinks => self.network.no_longer_slow(),
             Fault::SlowDisk => self.nodes[a].slowness = 1,
             Fault::Disk => {

@@ -393,6 +393,21 @@ const FAMILIES: &[(&str, &[Kind])] = &[
             Kind::BreakConnections,
         ],
     ),
+    (CUT_LINK, &[Kind::CutLink]),
+    (
+        "pairs",
+        &[
+            Kind::CutLink,
+            Kind::CutLink,
+            Kind::PowerNode,
+            Kind::KillNode,
+            Kind::KillGateway,
+            Kind::KillManager,
+            Kind::CutManager,
+            Kind::TakeOver,
+            Kind::Snapshot,
+        ],
+    ),
     (
         REPAIRS,
         &[
@@ -466,6 +481,8 @@ const TRIMS: &str = "trims";
 const FENCES: &str = "fences";
 /// The scenario whose managers rebuild the copies of lost nodes by themselves.
 const REPAIRS: &str = "repairs";
+/// Two copies, of which one may go on alone, and nothing fails but the link to the same one.
+const CUT_LINK: &str = "cut-link";
 /// The scenario whose nodes have defects that last until their copies are replaced (`world/defects.rs`).
 const DEFECTS: &str = "defects";
 /// The scenario in which copies take longer to fill than an attachment lasts.
@@ -574,7 +591,7 @@ impl Scenario {
                 vec![3, 3, 5]
             }
             ROTTEN_READERS | DIAGNOSES => vec![3],
-            "shrink" => vec![2],
+            "shrink" | "pairs" | CUT_LINK => vec![2],
             REATTACHMENTS => vec![2, 3, 3, 3],
             NEIGHBOURS => vec![2, 3],
             _ => vec![1, 2, 3, 3, 3, 3, 3, 5],
@@ -643,7 +660,7 @@ impl Scenario {
     /// volumes that exist.
     pub(crate) fn has_late_volumes(&self) -> bool {
         let lasts = |kind: Kind| kind.loses_disks() || matches!(kind, Kind::LoseNode | Kind::LoseAllManagers);
-        let is_special = self.fills() || self.has_defects() || self.troubles_one();
+        let is_special = self.fills() || self.has_defects() || self.troubles_one() || self.only_cuts_a_link();
         !is_special && !self.weights.iter().any(|(kind, _)| lasts(*kind))
     }
 
@@ -738,7 +755,12 @@ impl Scenario {
 
     /// Whether a volume may continue with one of two copies (rule C3).
     pub(crate) fn may_shrink(&self) -> bool {
-        self.weights.iter().any(|(kind, _)| *kind == Kind::LoseNode)
+        self.weights.iter().any(|(kind, _)| matches!(kind, Kind::LoseNode | Kind::CutLink))
+    }
+
+    /// Whether nothing fails but the link to one storage node.
+    pub(crate) fn only_cuts_a_link(&self) -> bool {
+        self.base() == CUT_LINK
     }
 
     /// The number of spare nodes, on which lost copies can be rebuilt.
@@ -753,6 +775,8 @@ impl Scenario {
             MOMENTS => SLOWER,
             // Snapshots must be taken before they can be read.
             "readers" | ROTTEN_READERS | POLICIES => 3,
+            // A run must outlast several cuts.
+            "pairs" | CUT_LINK => 10,
             _ => 1,
         }
     }

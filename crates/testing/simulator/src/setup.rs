@@ -125,6 +125,8 @@ pub(crate) struct Setup {
     pub(crate) guarded: bool,
     /// Whether faults hit one storage node only, always the same.
     pub(crate) troubles_one: bool,
+    /// Whether nothing fails but the link to one storage node, always the same.
+    pub(crate) only_cuts_a_link: bool,
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) has_defects: bool,
     /// Whether copies take longer to fill than an attachment lasts.
@@ -257,6 +259,7 @@ impl Setup {
             trims: scenario.trims(),
             guarded: scenario.guards(),
             troubles_one: scenario.troubles_one(),
+            only_cuts_a_link: scenario.only_cuts_a_link(),
             has_defects: scenario.has_defects(),
             has_short_attachments: scenario.has_short_attachments(),
             has_sources: false,
@@ -278,6 +281,7 @@ impl Setup {
             if scenario.has_culprit() { setup.with_culprit(Culprit::of(seed), random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         let setup = if setup.has_short_attachments { setup.with_slow_copies(random) } else { setup };
+        let setup = if setup.only_cuts_a_link { setup.with_patient_clients() } else { setup };
         let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
         let setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
         let mut setup = if scenario.has_backups { setup.with_backups(random) } else { setup };
@@ -296,6 +300,11 @@ impl Setup {
             setup
         };
         scenario.bounds.apply(setup, random)
+    }
+
+    /// The same set-up with clients that wait for a cut to be noticed, and whose gateways are all on one side of it.
+    fn with_patient_clients(self) -> Self {
+        Self { client_timeout: 20 * SECOND, local_gateways: false, nodes: self.replicas, ..self }
     }
 
     /// The same set-up, and it surely has groups. It runs longer, because each takes several calls to the managers.

@@ -262,6 +262,33 @@ fn a_pair_that_may_go_on_alone_does_not_wait_for_a_node_that_only_reports() {
     });
 }
 
+/// Its clients wait meanwhile, so neither its size nor a maintenance may delay that.
+#[test]
+fn a_pair_goes_on_alone_soon_after_its_gateway_misses_a_copy() {
+    for is_in_maintenance in [false, true] {
+        let mut fleet = start(Layout { nodes: 2, volumes: 0, attached: 0, ..SMALL });
+        let asked = v1::CreateVolumeRequest {
+            name: "pair".to_owned(),
+            size_bytes: 64 << 30,
+            segment_bytes: 1 << 30,
+            replicas: 2,
+            min_replicas: 1,
+            ..Default::default()
+        };
+        fleet.ask(&Request::CreateVolume(asked)).unwrap();
+        fleet.ask(&fleet.gateways[0].attach("pair")).unwrap();
+        fleet.run(5 * SECOND);
+        if is_in_maintenance {
+            let name = "node-1".to_owned();
+            fleet
+                .call(v1::AnnounceMaintenanceRequest { name, for_ms: 60_000, force: true, exclusive: false })
+                .unwrap();
+        }
+        fleet.gateways[0].cut_off_from.insert(1);
+        fleet.until(3 * SECOND, |fleet| segments(fleet).iter().all(|it| it.voters().count() == 1));
+    }
+}
+
 #[test]
 fn a_pair_that_nobody_has_attached_is_repaired_too() {
     for defect in [None, Some(Defect::Unreachable)] {

@@ -2,6 +2,8 @@
 //! a bound that does not depend on how long that copy stays away. Checked in scenarios where faults strike one storage
 //! node only.
 //!
+//! If the link to one of two copies is cut, clients wait until the gateway has noticed, and little longer (rule C3).
+//!
 //! If all disks are slower than the clients, every request waits a little, none for long, and no copy is disconnected.
 
 use crate::queue::{MILLISECOND, Nanos, SECOND};
@@ -12,6 +14,9 @@ use quoin_types::{NodeId, quorum};
 /// The longest time that a healthy disk takes for one job, in multiples of its latency: see `queue_job`.
 const SLOWEST_SYNC: u64 = 4 * 20;
 
+/// A gateway ends a session after 3 s of silence. The rest is for its report and the managers' decision.
+const CUT_PAUSE_MAX: Nanos = 4 * SECOND;
+
 /// The longest that a client may have to wait, whatever happens to one storage node.
 pub(crate) fn bound(setup: &Setup) -> Nanos {
     let (_, delay) = setup.delay;
@@ -19,7 +24,8 @@ pub(crate) fn bound(setup: &Setup) -> Nanos {
     let hedge = setup.timing.hedge_max.as_nanos() as Nanos;
     // A write to part of a block first reads the block, and that read may wait for another write. That makes three
     // round trips, each with the slowest healthy disk, and two hedged reads.
-    3 * (2 * delay + disk + held_back(setup)) + 2 * hedge + 50 * MILLISECOND
+    let usual = 3 * (2 * delay + disk + held_back(setup)) + 2 * hedge + 50 * MILLISECOND;
+    usual + if setup.only_cuts_a_link { CUT_PAUSE_MAX } else { 0 }
 }
 
 /// How long a slow disk may delay a write: with so few clients, a storage node holds it back for 100 ms at most. It may
@@ -60,7 +66,9 @@ pub(crate) fn may_be_disconnected(world: &World, id: NodeId) -> bool {
 pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
     let bound = bound(setup);
     // After a clone or a rollback, requests also wait for an attach and for fills, each with syncs of its own.
-    let is_bounded = setup.troubles_one || (setup.disk_writes_per_second.is_some() && !setup.has_sources);
+    let is_bounded = setup.troubles_one
+        || setup.only_cuts_a_link
+        || (setup.disk_writes_per_second.is_some() && !setup.has_sources);
     if !is_bounded || waited <= bound {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! Which prefixes go with which scenarios.
 
-use super::{DIAGNOSES, NEIGHBOURS, Scenario};
+use super::{CUT_LINK, DIAGNOSES, NEIGHBOURS, Scenario};
 
 /// What may happen to volumes besides a scenario's faults. Each also goes with encryption.
 const PREFIXES: [&str; 6] = ["", "clones-", "backups-", "backups-clones-", "restores-", "standbys-"];
@@ -24,7 +24,7 @@ impl Scenario {
             DIAGNOSES if self.has_sources => {
                 Some("the volume to diagnose may be deleted or rolled back while it is measured")
             }
-            "trouble" if self.has_sources => Some(
+            "trouble" | CUT_LINK if self.has_sources => Some(
                 "it bounds how long clients wait, but after a clone or a rollback they also wait for an attach",
             ),
             _ => None,

@@ -206,6 +206,8 @@ pub(crate) struct World {
     pub(crate) healed: bool,
     /// Since this time, everything works except for faults.
     pub(crate) steady_since: Option<Nanos>,
+    /// No other cut of a storage node's link begins before this time.
+    pub(crate) link_cut_until: Nanos,
     /// The most memory and journal that processes have held for others.
     pub(crate) memory_peak: MemoryPeak,
     /// What went wrong.
@@ -248,6 +250,7 @@ impl World {
             trace,
             healed: false,
             steady_since: None,
+            link_cut_until: 0,
             memory_peak: MemoryPeak::default(),
             problem: None,
             setup,
