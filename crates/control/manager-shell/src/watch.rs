@@ -13,7 +13,9 @@ use tonic::Status;
 pub(crate) type WatchStream<T> = ReceiverStream<Result<T, Status>>;
 
 /// A member that has had no leader for this long may be cut off and out of date: its watchers should ask another one.
-const WITHOUT_LEADER_MAX: Duration = Duration::from_secs(5);
+const WITHOUT_LEADER_MAX: Duration = Duration::from_secs(1);
+/// The same for a watch that begins without a leader. Probably no member has one, and each new watch costs a whole view.
+const FIRST_LEADER_MAX: Duration = Duration::from_secs(5);
 /// How many projections may wait for the socket. A slow watcher gets the newest one, not all.
 const BUFFER: usize = 1;
 
@@ -66,12 +68,14 @@ async fn follow<T>(
 
 async fn without_leader(api: &Api) {
     let mut leadership = api.shared.leadership.subscribe();
+    let mut patience = FIRST_LEADER_MAX;
     loop {
-        if leadership.wait_for(|now| now.leader.is_none()).await.is_err() {
+        let found = leadership.wait_for(|now| now.leader.is_some());
+        if !tokio::time::timeout(patience, found).await.is_ok_and(|found| found.is_ok()) {
             return;
         }
-        let found = leadership.wait_for(|now| now.leader.is_some());
-        if tokio::time::timeout(WITHOUT_LEADER_MAX, found).await.is_err() {
+        patience = WITHOUT_LEADER_MAX;
+        if leadership.wait_for(|now| now.leader.is_none()).await.is_err() {
             return;
         }
     }

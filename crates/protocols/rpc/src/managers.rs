@@ -11,6 +11,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Volume};
 use quoin_disk::Dir;
 use quoin_identity::Security;
+use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tonic::metadata::BinaryMetadataValue;
@@ -66,9 +68,9 @@ struct Inner {
     current: Preferred,
     /// The manager that gets the heartbeats: the leader, once one was answered.
     heartbeats: Preferred,
-    /// The last manager that did not answer a heartbeat in time, and how many more heartbeats avoid it. They do so even
-    /// if it leads, because this process may be the only one that cannot reach it.
-    shunned: Mutex<(String, usize)>,
+    /// The managers that did not answer a heartbeat in time, and how many more heartbeats avoid each while it leads.
+    /// This process may be the only one that cannot reach it.
+    shunned: Mutex<BTreeMap<String, usize>>,
     /// Why the managers have refused this process, unless one has answered it since.
     refusal: Mutex<Option<Refusal>>,
 }
@@ -269,7 +271,7 @@ impl Managers {
             let answer = tokio::time::timeout(limit, call(agent_over(link)));
             async move {
                 answer.await.unwrap_or_else(|_| {
-                    *shunned() = (peer.address.clone(), SHUNNED_FOR);
+                    shunned().insert(peer.address.clone(), SHUNNED_FOR);
                     Err(Status::deadline_exceeded("the cluster manager did not answer in time"))
                 })
             }
@@ -278,9 +280,9 @@ impl Managers {
         // The leader's address may not be reachable from here. Unless it is a configured one, heartbeats stay with the
         // manager that answered.
         if peers.is_configured(&reply.leader) {
-            match &mut *shunned() {
-                (address, left @ 1..) if *address == reply.leader => *left -= 1,
-                _ => heartbeats.set(&reply.leader),
+            match shunned().get_mut(&reply.leader) {
+                Some(left @ 1..) => *left -= 1,
+                _ => heartbeats.try_first(&reply.leader),
             }
         }
         Ok(reply)
@@ -302,17 +304,26 @@ impl Managers {
 
     /// Passes each message of a stream that was just opened to `take`. Ends when the stream does, or when the client
     /// follows another history.
-    pub async fn follow<T>(&self, mut stream: Streaming<T>, mut take: impl FnMut(T)) -> Result<(), Status> {
-        let mut history_changes = std::pin::pin!(self.inner.peers.history_changes());
-        loop {
-            tokio::select! {
-                biased;
-                () = &mut history_changes => return Ok(()),
-                message = stream.message() => match message? {
-                    Some(message) => take(message),
-                    None => return Ok(()),
-                },
-            }
+    pub async fn follow<T>(&self, stream: Streaming<T>, mut take: impl FnMut(T)) -> Result<(), Status> {
+        let mut watch = self.watching(stream);
+        while let Some(message) = watch.next().await? {
+            take(message);
+        }
+        Ok(())
+    }
+
+    /// Takes a stream that was just opened.
+    pub(crate) fn watching<T>(&self, stream: Streaming<T>) -> Watch<'_, T> {
+        let history_changes = Box::pin(self.inner.peers.history_changes());
+        Watch { managers: self, address: self.inner.current.get(), stream, history_changes }
+    }
+
+    /// Turns from a manager to the one that answers the heartbeats, which reaches the leader, or else to the next.
+    fn turn_from(&self, address: &str) {
+        let Inner { peers, current, heartbeats, .. } = &*self.inner;
+        let answers = Some(heartbeats.get()).filter(|other| !other.is_empty() && other != address);
+        if let Some(next) = answers.or_else(|| Some(peers.starting_at(current).get(1)?.address.clone())) {
+            current.pass(address, &next);
         }
     }
 
@@ -389,10 +400,29 @@ impl Managers {
     pub(crate) fn quiet(self) -> Self {
         Self { is_quiet: true, ..self }
     }
+}
 
-    /// Ends when the client follows another history. The managers' earlier answers may then no longer hold.
-    pub(crate) fn history_changes(&self) -> impl Future<Output = ()> + use<> {
-        self.inner.peers.history_changes()
+/// A stream from the manager at `address`.
+pub(crate) struct Watch<'a, T> {
+    managers: &'a Managers,
+    address: String,
+    stream: Streaming<T>,
+    history_changes: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl<T> Watch<'_, T> {
+    /// The next message. `None` when the stream has ended, or the client follows another history.
+    pub(crate) async fn next(&mut self) -> Result<Option<T>, Status> {
+        let message = tokio::select! {
+            biased;
+            () = &mut self.history_changes => return Ok(None),
+            message = self.stream.message() => message,
+        };
+        // A manager that is cut off from its leader ends its streams, but would accept new ones and have no news.
+        if !matches!(message, Ok(Some(_))) {
+            self.managers.turn_from(&self.address);
+        }
+        message
     }
 }
 
@@ -446,6 +476,26 @@ mod tests {
         });
         assert_eq!(answer.await.unwrap_err().code(), Code::Unauthenticated);
         assert_eq!(asked.get(), 2);
+    }
+
+    /// The link to the leader is cut, for this process and for the second manager, which is on its machine.
+    #[tokio::test(start_paused = true)]
+    async fn heartbeats_stay_with_the_only_manager_that_answers() {
+        let addresses = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"].map(str::to_owned);
+        let managers = Managers::new(&addresses).unwrap();
+        let call = async |_| {
+            if managers.inner.heartbeats.get() != addresses[2] {
+                std::future::pending::<()>().await;
+            }
+            Ok(HeartbeatReply { leader: addresses[0].clone(), ..Default::default() })
+        };
+        let mut seconds = Vec::new();
+        for _ in 0..SHUNNED_FOR + 3 {
+            let began = tokio::time::Instant::now();
+            managers.heartbeat(Duration::from_secs(1), call).await.unwrap();
+            seconds.push(began.elapsed().as_secs());
+        }
+        assert_eq!(seconds, [&[2][..], &[0; SHUNNED_FOR], &[1, 0]].concat());
     }
 
     #[tokio::test]

@@ -50,16 +50,33 @@ impl Peer {
 
 /// The address that is tried first.
 #[derive(Default, Debug)]
-pub(crate) struct Preferred(Mutex<String>);
+pub(crate) struct Preferred {
+    first: Mutex<String>,
+    /// One that is known to work, if the first is not.
+    second: Mutex<String>,
+}
 
 impl Preferred {
+    /// Empty before the first call.
+    pub(crate) fn get(&self) -> String {
+        lock(&self.first).clone()
+    }
+
     pub(crate) fn set(&self, address: &str) {
-        address.clone_into(&mut lock(&self.0));
+        address.clone_into(&mut lock(&self.first));
+    }
+
+    /// Prefers another address, and falls back on the present one.
+    pub(crate) fn try_first(&self, address: &str) {
+        let former = std::mem::replace(&mut *lock(&self.first), address.to_owned());
+        if former != address {
+            *lock(&self.second) = former;
+        }
     }
 
     /// Moves on from an address that has failed, unless another call has done that already.
     pub(crate) fn pass(&self, failed: &str, next: &str) {
-        let mut address = lock(&self.0);
+        let mut address = lock(&self.first);
         if *address == failed {
             next.clone_into(&mut address);
         }
@@ -114,11 +131,13 @@ impl Peers {
 
     /// All managers, in the order in which to try them.
     pub(crate) fn starting_at(&self, preferred: &Preferred) -> Vec<Arc<Peer>> {
-        let (mut peers, mut address) = (lock(&self.peers).clone(), lock(&preferred.0));
+        let (mut peers, mut address) = (lock(&self.peers).clone(), lock(&preferred.first));
         match peers.iter().position(|peer| peer.address == *address) {
             Some(first) => peers.rotate_left(first),
             None => address.clone_from(&peers[0].address),
         }
+        let second = lock(&preferred.second);
+        peers[1..].sort_by_key(|peer| peer.address != *second);
         peers
     }
 

@@ -115,15 +115,11 @@ impl Keeper {
         let watch = |mut client: crate::managers::IdentityAttempt, request| async move {
             client.watch_trust(request).await
         };
-        let mut stream = self.managers.identity(v1::WatchTrustRequest {}, watch).await?;
-        let (mut history_changes, mut confirmed) = (std::pin::pin!(self.managers.history_changes()), None);
+        let stream = self.managers.identity(v1::WatchTrustRequest {}, watch).await?;
+        let mut stream = self.managers.watching(stream);
+        let mut confirmed = None;
         loop {
-            let trust = tokio::select! {
-                biased;
-                () = &mut history_changes => return Ok(()),
-                message = stream.message() => message?,
-            };
-            let Some(trust) = trust else { return Ok(()) };
+            let Some(trust) = stream.next().await? else { return Ok(()) };
             self.take(trust, None).await?;
             let trust = self.managers.security().trust();
             let authorities = Some((trust.message().newest().to_vec(), trust.message().signer.clone()));
