@@ -20,6 +20,7 @@ mod health;
 mod hosts;
 mod needless;
 mod outdated;
+mod pairs;
 mod pins;
 mod policies;
 mod probes;

@@ -2,19 +2,20 @@
 //!
 //! A step relies only on the gateway of the current attachment, and only on its report about the current generation.
 
+use super::pairs::Pairs;
 use super::stewards::{Slots, Stewards};
 use super::{Duty, outdated, sources};
 use crate::live::AttachmentReport;
 use crate::view::View;
-use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence, Shrink};
+use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence};
 use quoin_cluster::majority::Tally;
 use quoin_cluster::{
     Attachment, ChangeStage, Command, Feature, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
 };
-use quoin_types::{ReplicaRole, VolumeId};
+use quoin_types::VolumeId;
 use std::collections::BTreeMap;
 
-/// The most steps that one run returns, and the most volumes that it examines. The next run continues.
+/// A run ends when it has this many steps, or has examined this many volumes. The next run continues.
 const STEPS_MAX: usize = 256;
 const VOLUMES_MAX: usize = 2048;
 
@@ -23,36 +24,42 @@ pub(crate) struct Steps {
     /// The volume with which the next run begins.
     next: VolumeId,
     stewards: Stewards,
+    pairs: Pairs,
 }
 
 impl Duty for Steps {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
         self.stewards.tidy(view.state);
         let (volumes, mut steps) = (volumes_with_work(view), Vec::new());
+        self.pairs.retain(|id| volumes.contains_key(&id));
         if volumes.is_empty() {
             return steps;
         }
         let (first, mut slots) = (std::mem::take(&mut self.next), Slots::new(view));
         for (examined, (id, volume)) in volumes.range(first..).chain(volumes.range(..first)).enumerate() {
-            if examined == VOLUMES_MAX || steps.len() == STEPS_MAX {
+            if examined == VOLUMES_MAX || steps.len() >= STEPS_MAX {
                 self.next = *id;
                 break;
             }
-            steps.extend(
-                next_step(view, volume).or_else(|| self.stewards.next_step(view, volume, &mut slots)),
-            );
+            let shrinks = self.pairs.shrink(view, volume);
+            match next_step(view, volume) {
+                Some(step) => steps.push(step),
+                None if shrinks.is_empty() => steps.extend(self.stewards.next_step(view, volume, &mut slots)),
+                None => steps.extend(shrinks),
+            }
         }
         steps
     }
 }
 
 /// The volumes that may need a step or a steward.
-fn volumes_with_work(View { state, duties, .. }: View<'_>) -> BTreeMap<VolumeId, &Volume> {
+fn volumes_with_work(View { state, live, duties }: View<'_>) -> BTreeMap<VolumeId, &Volume> {
     let volume = |id: VolumeId| state.volumes().get(&id);
     let is_online = |id: &_| state.nodes().get(id).is_some_and(|node| node.health.is_online());
     let faulty = duties.repair.lost_nodes().filter(is_online);
     let troubled =
         duties.troubles.volumes().chain(faulty.flat_map(|node| state.volumes_on(node)).map(|(id, _)| id));
+    let troubled = troubled.chain(live.volumes_with_copies_behind());
     let pairs = troubled.filter_map(volume).filter(|volume| volume.may_shrink() && !volume.deleting);
     let damaged = duties.damage.volumes().filter_map(volume);
     let all = state.tended_volumes().chain(state.volumes_to_shrink()).chain(damaged).chain(pairs);
@@ -63,16 +70,11 @@ fn volumes_with_work(View { state, duties, .. }: View<'_>) -> BTreeMap<VolumeId,
 fn next_step(view: View<'_>, volume: &Volume) -> Option<Command> {
     let (state, attachment, report) =
         (view.state, volume.attachment.as_ref()?, view.live.current_report(volume)?);
-    let is_missed = |copy: &Replica| {
-        view.duties.troubles.is_missed(view, volume.id, copy.id)
-            || view.fault_of(&state.nodes()[&copy.node]).is_some()
-    };
     end_fence(volume, attachment, report)
         .or_else(|| sources::next_step(volume, attachment, report))
         .or_else(|| commit_snapshot(state, volume, attachment, report))
         .or_else(|| enter_joint(volume, attachment, report))
         .or_else(|| finish(volume, attachment, report))
-        .or_else(|| shrink(state, volume, attachment, report, is_missed))
         .or_else(|| outdated::next_step(state, volume, attachment, report))
 }
 
@@ -134,39 +136,4 @@ fn finish(volume: &Volume, attachment: &Attachment, report: &AttachmentReport) -
     let segments: Vec<SegmentAt> = settled.map(|(at, _)| at).collect();
     let (volume, epoch) = (volume.id, attachment.epoch);
     (!segments.is_empty()).then_some(Command::FinishChange(FinishChange { volume, epoch, segments }))
-}
-
-/// Rule C3: one of two voters is gone, and the other one is whole. The gateway must have lost the one that is gone,
-/// too: then nothing was acknowledged since, because that would have taken both.
-fn shrink(
-    state: &State,
-    volume: &Volume,
-    attachment: &Attachment,
-    report: &AttachmentReport,
-    is_missed: impl Fn(&Replica) -> bool,
-) -> Option<Command> {
-    if volume.fewest_replicas() > 1 {
-        return None;
-    }
-    volume.segments_at().find_map(|(at, segment)| {
-        let is_gone = |replica: &Replica| {
-            !state.is_there(replica)
-                || (state.supports(Feature::OutdatedCopies) && report.misses(replica) && is_missed(replica))
-        };
-        let voters: Vec<&Replica> = segment.voters().collect();
-        let &[one, other] = voters.as_slice() else { return None };
-        let (gone, left) = match (is_gone(one), is_gone(other)) {
-            (true, false) => (one, other),
-            (false, true) => (other, one),
-            _ => return None,
-        };
-        let votes_in_both =
-            state.supports(Feature::OutdatedCopies) && segment.role(left) == Some(ReplicaRole::Voter);
-        let may = (stage(segment) != Some(ChangeStage::Joint) || votes_in_both)
-            && report.is_current(at)
-            && report.is_whole(left)
-            && !report.in_sync(gone);
-        let (volume, epoch) = (volume.id, attachment.epoch);
-        may.then_some(Command::Shrink(Shrink { volume, epoch, segment: at, remove: gone.id }))
-    })
 }

@@ -119,11 +119,6 @@ impl Troubles {
         self.get(volume, replica).is_some_and(Trouble::is_overdue)
     }
 
-    /// Whether a copy's gateway has missed it for a while, although its node reports.
-    pub(super) fn is_missed(&self, view: View<'_>, volume: VolumeId, replica: ReplicaId) -> bool {
-        self.get(volume, replica).is_some_and(|trouble| trouble.idle >= least_patience(view))
-    }
-
     /// The copies that became overdue in the last run.
     pub(super) fn newly_overdue(&self) -> impl Iterator<Item = &Trouble> {
         self.newly_overdue.iter().filter_map(|(volume, replica)| self.get(*volume, *replica))

@@ -1,0 +1,77 @@
+//! Lets one of two voters continue alone (rule C3). Clients wait until then.
+
+use crate::live::AttachmentReport;
+use crate::view::View;
+use quoin_cluster::commands::Shrink;
+use quoin_cluster::{ChangeStage, ClusterTime, Command, Feature, Replica, Segment, State, Volume};
+use quoin_types::{ReplicaId, ReplicaRole, VolumeId};
+use std::collections::BTreeMap;
+
+/// For the voters that a gateway has missed, and that have not been in sync since: when it first did.
+type Missed = BTreeMap<ReplicaId, ClusterTime>;
+
+#[derive(Debug, Default)]
+pub(super) struct Pairs {
+    missed: BTreeMap<VolumeId, Missed>,
+}
+
+impl Pairs {
+    /// Forgets the other volumes.
+    pub(super) fn retain(&mut self, has_work: impl Fn(VolumeId) -> bool) {
+        self.missed.retain(|id, _| has_work(*id));
+    }
+
+    /// The commands for all segments of a volume that may continue with one voter now.
+    pub(super) fn shrink(&mut self, view: View<'_>, volume: &Volume) -> Vec<Command> {
+        let before = self.missed.remove(&volume.id).unwrap_or_default();
+        let Some(report) = view.live.current_report(volume).filter(|_| volume.fewest_replicas() == 1) else {
+            return Vec::new();
+        };
+        let missed = self.missed.entry(volume.id).or_default();
+        // After a gateway has missed both voters, the second gets its time to answer, too.
+        let reached = volume.segments.iter().filter(|it| it.voters().any(|voter| !report.misses(voter)));
+        for voter in reached.flat_map(Segment::voters).filter(|voter| !report.in_sync(voter)) {
+            let since = before.get(&voter.id).copied().or(report.misses(voter).then(|| view.now()));
+            missed.extend(since.map(|since| (voter.id, since)));
+        }
+        let is_gone = |voter: &Replica| is_out_of_reach(view, report, missed, voter);
+        let shrinks =
+            volume.segments_at().filter(|(at, _)| report.is_current(*at)).filter_map(|(at, segment)| {
+                let remove = dispensable(view.state, segment, report, is_gone)?;
+                Some(Command::Shrink(Shrink { volume: volume.id, epoch: report.epoch, segment: at, remove }))
+            });
+        shrinks.collect()
+    }
+}
+
+/// A gateway misses a silent node only after seconds. One more heartbeat tells a cut link from a connection that is
+/// just being made.
+fn is_out_of_reach(view: View<'_>, report: &AttachmentReport, missed: &Missed, voter: &Replica) -> bool {
+    let lasts = || {
+        missed.get(&voter.id).is_some_and(|since| view.now().since(*since) >= view.live.interval())
+            || view.fault_of(&view.state.nodes()[&voter.node]).is_some()
+    };
+    !view.state.is_there(voter)
+        || (view.state.supports(Feature::OutdatedCopies) && report.misses(voter) && lasts())
+}
+
+/// The one of two voters that is gone, if the other one is whole. The gateway must have lost the one that is gone,
+/// too: then nothing was acknowledged since, because that would have taken both.
+fn dispensable(
+    state: &State,
+    segment: &Segment,
+    report: &AttachmentReport,
+    is_gone: impl Fn(&Replica) -> bool,
+) -> Option<ReplicaId> {
+    let voters: Vec<&Replica> = segment.voters().collect();
+    let &[one, other] = voters.as_slice() else { return None };
+    let (gone, left) = match (is_gone(one), is_gone(other)) {
+        (true, false) => (one, other),
+        (false, true) => (other, one),
+        _ => return None,
+    };
+    let is_joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
+    let votes_in_both =
+        state.supports(Feature::OutdatedCopies) && segment.role(left) == Some(ReplicaRole::Voter);
+    ((!is_joint || votes_in_both) && report.is_whole(left) && !report.in_sync(gone)).then_some(gone.id)
+}
