@@ -9,6 +9,7 @@ mod freeze;
 mod history;
 pub mod measured;
 pub mod packed;
+mod publications;
 mod trust;
 pub mod usage;
 
