@@ -25,7 +25,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         "Cluster",
         "GetVolume ListVolumes GetCapacity ListSnapshots ListGateways ListNodes GetNode GetStatus GetLastKnown ListManagers ListEvents \
          GetQuotas ListPolicies GetFilesystems ListBackupJobs FindRepository ListDueDrills ListStandbys Measure \
-         ListVolumeSummaries GetUsage",
+         ListVolumeSummaries GetUsage CheckSharing",
     ),
     (&[Admin, Controller, Gateway, Mover], "Cluster", "Locate"),
     (&[Admin, Controller, Gateway], "Cluster", "SetContent ReportFilesystem"),
@@ -35,12 +35,12 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         "CreateVolume DeleteVolume RetainVolume CloneVolume FlattenVolume ResizeVolume ModifyVolume LimitVolume \
          RewrapVolume PublishVolume Fence SetReplicas CreateSnapshot DeleteSnapshot HoldSnapshot CreateSnapshotGroup \
          DeleteSnapshots SetPolicy DeletePolicy CreateBackup DeleteBackup CancelBackupJob RecordDrill RestoreVolume \
-         PlanRestore",
+         PlanRestore RollBack RenameVolume",
     ),
     (
         &[Admin],
         "Cluster",
-        "RenameCluster ForgetSource RollBack RenameVolume DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
+        "RenameCluster ForgetSource DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
          SalvageVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \

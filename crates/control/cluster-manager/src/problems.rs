@@ -13,6 +13,7 @@ mod managers;
 mod nodes;
 mod sources;
 mod triage;
+mod turns;
 mod useless;
 mod volumes;
 
@@ -157,6 +158,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     ));
     found.extend(worst(notable(view.policy_problems()), "policies", scope));
     found.extend(worst(of_cluster(limits::find(view)), "limits", scope));
+    found.extend(of_cluster(turns::find(view)));
     found.extend(worst(notable(view.standby_problems()), "standbys", scope));
     found.extend(worst(of_cluster(backups::find(view)), "backups", scope));
     let strangers = view.live.refused_strangers(view.state).into_iter();

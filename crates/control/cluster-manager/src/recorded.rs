@@ -11,8 +11,16 @@ const ON: &str = "on.";
 
 /// Leaves out the optional settings that are not set.
 pub(crate) fn record(settings: &VolumeSettings) -> BTreeMap<String, String> {
-    let VolumeSettings { replicas, min_replicas, durability, placement, limits, labels: _, wrapped_key: _ } =
-        settings;
+    let VolumeSettings {
+        replicas,
+        min_replicas,
+        durability,
+        placement,
+        limits,
+        shared,
+        labels: _,
+        wrapped_key: _,
+    } = settings;
     let numbers = [
         ("replicas", u64::from(*replicas)),
         ("min_replicas", min_replicas.unwrap_or(0).into()),
@@ -23,7 +31,8 @@ pub(crate) fn record(settings: &VolumeSettings) -> BTreeMap<String, String> {
     let numbers =
         numbers.into_iter().filter(|(_, number)| *number > 0).map(|(key, one)| (key, one.to_string()));
     let words = [("durability", durability.to_string())].into_iter();
-    let own = numbers.chain(words).chain(placement.local.then(|| ("local", true.to_string())));
+    let flags = [("local", placement.local), ("shared", *shared)].into_iter().filter(|(_, is_set)| *is_set);
+    let own = numbers.chain(words).chain(flags.map(|(key, _)| (key, true.to_string())));
     let on = placement.on.iter().map(|(key, value)| (format!("{ON}{key}"), value.clone()));
     own.map(|(key, value)| (key.to_owned(), value)).chain(on).collect()
 }
@@ -53,6 +62,7 @@ pub(crate) fn settings_of(backup: &PinnedBackup) -> VolumeSettings {
             burst_ms: get(backup, "burst_ms").unwrap_or(0),
         },
         wrapped_key: backup.wrapped_key.clone(),
+        shared: get(backup, "shared").unwrap_or(false),
     }
 }
 
@@ -65,6 +75,7 @@ mod tests {
     fn all_settings_come_back() {
         let unusual = VolumeSettings {
             min_replicas: Some(1),
+            shared: true,
             durability: Durability::WriteThrough,
             placement: Placement { on: [("ssd".to_owned(), "true".to_owned())].into(), local: true },
             limits: IoLimits { iops: 500, bytes_per_second: 1 << 30, burst_ms: 20 },

@@ -54,6 +54,12 @@ impl View<'_> {
         self.duties.repair.lost_copies()
     }
 
+    /// The names of the shared volumes on which several machines work at once.
+    pub fn contended_volumes(&self) -> Vec<String> {
+        let volumes = self.duties.turns.contended().filter_map(|id| self.state.living(id).ok());
+        volumes.map(|volume| volume.name.clone()).collect()
+    }
+
     /// Whether a node is online.
     pub(crate) fn presence(&self, node: NodeId) -> Presence {
         // The state knows the nodes of all replicas: a node is only forgotten after its replicas.
@@ -201,6 +207,12 @@ impl View<'_> {
 
     /// What a fence waits for before the former gateway counts as shut out.
     pub(crate) fn fence_waits_for(&self, volume: &Volume) -> Remark {
+        if let Some(holder) = volume.serving().map(|at| &at.gateway).filter(|at| self.is_silent(at)) {
+            let text = format!(
+                "gateway {holder} has the turn, but no longer reports; if it is gone, unpublish it, too"
+            );
+            return text.into();
+        }
         match self.live.attachment_report(volume) {
             Some(report) if report.available => "its leases have not ended yet".into(),
             Some(report) if !report.detail.is_empty() => report.detail.as_str().into(),
@@ -367,7 +379,8 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         snapshots: volume.snapshots.to_message(),
         created_unix_ms: volume.created_unix_ms,
         guarded: volume.access != Access::Open,
-        publication: volume.access.publication().map(Into::into),
+        publication: volume.publication().map(Into::into),
+        publications: volume.access.publications().iter().map(Into::into).collect(),
         content: volume.content.to_message(),
         successor: volume.successor.clone().unwrap_or_default().0,
         salvaged: volume.salvaged.to_message(),

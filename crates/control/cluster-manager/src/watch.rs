@@ -83,7 +83,7 @@ impl UsedNodes {
     }
 }
 
-/// The stream of the volumes that are attached to a gateway.
+/// The stream of the volumes that are attached to a gateway, and of the shared ones that are published to it.
 #[derive(Clone, Debug)]
 pub struct GatewayWatch {
     gateway: GatewayId,
@@ -108,14 +108,21 @@ impl GatewayWatch {
         if std::mem::replace(&mut self.format, state.format()) != self.format {
             self.sent.revision = None;
         }
-        let present = state.volumes_attached_to(&self.gateway).map(|volume| (volume.id, volume.revision));
+        let present = state.volumes_watched_by(&self.gateway).map(|volume| (volume.id, volume.revision));
         let (volumes, mut difference) =
             self.sent.next(state, state.gateway_revision(&self.gateway), present)?;
         match &difference {
             Some(difference) => difference.volumes.iter().for_each(|id| self.used.remove(VolumeId(*id))),
             None => self.used = UsedNodes::default(),
         }
-        volumes.iter().for_each(|id| self.used.add(*id, nodes_of(state, [&state.volumes()[id]])));
+        let changed = volumes.iter().map(|id| &state.volumes()[id]);
+        let is_here =
+            |volume: &&Volume| volume.attachment.as_ref().is_some_and(|at| at.gateway == self.gateway);
+        let attached: Vec<&Volume> = changed.clone().filter(is_here).collect();
+        let shared = changed.filter(|volume| volume.sharers().any(|gateway| *gateway == self.gateway));
+        let published =
+            shared.map(|volume| v1::Volume { snapshots: Vec::new(), ..stored_volume(volume, &[]) }).collect();
+        attached.iter().for_each(|volume| self.used.add(volume.id, nodes_of(state, [*volume])));
         let mut nodes: Vec<NodeId> = self.used.uses.keys().copied().collect();
         let present = nodes.iter().map(|node| (*node, state.entry_revision(*node))).collect();
         let former = std::mem::replace(&mut self.nodes, present);
@@ -126,7 +133,8 @@ impl GatewayWatch {
         }
         Some(v1::GatewayView {
             revision: state.revision(),
-            volumes: volumes.iter().map(|id| gateway_volume(&state.volumes()[id])).collect(),
+            volumes: attached.into_iter().map(gateway_volume).collect(),
+            published,
             nodes: node_addresses(state, &nodes),
             cluster_id: cluster_id(state),
             naming: state.naming(),
@@ -192,6 +200,7 @@ fn description(volume: &Volume) -> v1::Volume {
     v1::Volume {
         attachment: None,
         publication: None,
+        publications: Vec::new(),
         successor: String::new(),
         fewest_voters,
         epoch: 0,

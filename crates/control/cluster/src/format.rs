@@ -109,6 +109,10 @@ features! {
     RetakenSnapshots = V7;
     /// A guarded volume stays guarded when it is retained.
     RetainedGuards = V7;
+    /// Volumes can be shared.
+    Sharing = V7, "shared volumes";
+    /// A guarded volume can be renamed, unless it is published or belongs to the CSI driver.
+    GuardedRenames = V7;
     /// The cluster can be given a name.
     ClusterName = V7;
     /// The leader may open a reserve of snapshots for backups and rollbacks.

@@ -56,7 +56,9 @@ pub(crate) struct AtGateway {
     pub(crate) volumes: BTreeSet<VolumeId>,
     /// How many of them each of its processes has.
     pub(crate) processes: BTreeMap<InstanceId, usize>,
-    /// The state's revision when they, or the addresses of their nodes, last changed.
+    /// The shared volumes that are published to it, attached or not.
+    pub(crate) shared: BTreeSet<VolumeId>,
+    /// The state's revision when any of these, or the addresses of their nodes, last changed.
     pub(crate) revision: u64,
 }
 
@@ -116,7 +118,12 @@ impl Index {
         let outline = Outline::of(volume, nodes);
         let is_tended = volume.is_tended() || outline.is_wiped;
         self.outlines.insert(volume.id, outline);
-        if let Some(publication) = volume.access.publication() {
+        for gateway in volume.sharers() {
+            let at = self.by_gateway.entry(gateway.clone()).or_default();
+            at.shared.insert(volume.id);
+            at.revision = revision;
+        }
+        for publication in volume.access.publications() {
             *self.published.entry(publication.gateway.clone()).or_default() += 1;
         }
         if volume.deleting {
@@ -145,10 +152,15 @@ impl Index {
     fn remove(&mut self, volume: &Volume, revision: u64) {
         self.outlines.remove(&volume.id);
         self.grouped.remove(&volume.id);
-        if let Some(publication) = volume.access.publication()
-            && let Some(count @ 2..) = self.published.remove(&publication.gateway)
-        {
-            self.published.insert(publication.gateway.clone(), count - 1);
+        for gateway in volume.sharers() {
+            let at = self.by_gateway.entry(gateway.clone()).or_default();
+            at.shared.remove(&volume.id);
+            at.revision = revision;
+        }
+        for publication in volume.access.publications() {
+            if let Some(count @ 2..) = self.published.remove(&publication.gateway) {
+                self.published.insert(publication.gateway.clone(), count - 1);
+            }
         }
         if !volume.deleting {
             self.names.remove(&volume.name);

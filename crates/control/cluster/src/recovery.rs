@@ -3,7 +3,7 @@
 //! The lost managers may have known volumes, copies and attachments that this state does not. So ids and epochs that
 //! they gave out must never be given out again, and copies that only they knew must never be reported as unwanted.
 
-use crate::access::Content;
+use crate::access::{Content, Publication};
 use crate::format::Format;
 use crate::managers::Manager;
 use crate::state::State;
@@ -61,7 +61,7 @@ impl State {
         self.security.note_lost_records();
         // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
         for volume in self.volumes.values_mut() {
-            volume.access.note_opened();
+            volume.access.publications_mut().iter_mut().for_each(Publication::note_opened);
             volume.recover_standby();
             if volume.content == Content::Formatting {
                 volume.content = Content::Unknown;

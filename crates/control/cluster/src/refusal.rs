@@ -101,11 +101,20 @@ refusals! {
     TooManyPublished(gateway: GatewayId, count: u32) = Exhausted, "too_many_published",
         "gateway {gateway} already has {count} volumes, which is its limit",
         "use another machine, or raise `volumes_per_node`";
+    TooManyPublications(volume: String, count: usize) = Exhausted, "too_many_publications",
+        "volume `{volume}` is already published to {count} gateways, which is the limit",
+        "`quoin volume show` lists them; run `quoin volume unpublish` for one that no longer needs it";
+    Shared(volume: String, consequence: &'static str) = Precondition, "shared",
+        "volume `{volume}` is shared, so {consequence}",
+        "use a volume that is not shared; `quoin volume create NEW --from VOLUME` makes one with the same contents";
+    GatewayLacksTurns(gateway: GatewayId) = Precondition, "gateway_too_old",
+        "gateway {gateway} runs an older version, which cannot serve shared volumes",
+        "upgrade it";
     Guarded(volume: String) = Precondition, "guarded",
         "volume `{volume}` is guarded, so it cannot be handed over",
         "unpublish it, and publish it to the other gateway";
     GuardedKeepsName(volume: String) = Precondition, "guarded_keeps_name",
-        "volume `{volume}` is guarded, so it cannot be renamed",
+        "volume `{volume}` is guarded and may belong to Kubernetes, so it cannot be renamed",
         "Kubernetes finds its volumes by name; for any other volume, run `quoin volume set --unguarded` first";
     SnapshotInProgress(volume: String) = Precondition, "snapshot_in_progress",
         "a snapshot of volume `{volume}` is being taken",

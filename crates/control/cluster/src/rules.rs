@@ -22,6 +22,8 @@ pub const LABELS_MAX: usize = 64;
 pub const SOURCES_UNFILLED_MAX: usize = 8;
 /// The most sources behind a volume. Only snapshots of clones that are still being filled get beyond the limit above.
 pub const SOURCES_MAX: usize = 16;
+/// The most publications of a shared volume, including those that are withdrawn.
+pub const PUBLICATIONS_MAX: usize = 16;
 /// The most holds on one snapshot.
 pub const HOLDS_MAX: usize = 1024;
 /// How the names of the snapshots begin that the CSI driver takes to back them up.

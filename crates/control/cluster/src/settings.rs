@@ -25,6 +25,8 @@ pub struct VolumeSettings {
     pub limits: IoLimits,
     /// Its data key, if it is encrypted. Only the wrapping can change.
     pub wrapped_key: Option<WrappedKey>,
+    /// Whether it can be published to several gateways, which take turns. It never changes.
+    pub shared: bool,
 }
 
 impl Default for VolumeSettings {
@@ -37,12 +39,30 @@ impl VolumeSettings {
     /// The defaults, with so many copies.
     pub fn with_replicas(replicas: u32) -> Self {
         let (durability, placement, labels, limits) = Default::default();
-        Self { replicas, min_replicas: None, durability, placement, labels, limits, wrapped_key: None }
+        Self {
+            replicas,
+            min_replicas: None,
+            durability,
+            placement,
+            labels,
+            limits,
+            wrapped_key: None,
+            shared: false,
+        }
     }
 
     /// Checks that the settings are within their limits, and fit each other.
     pub fn check(&self) -> Result<(), Refusal> {
-        let Self { replicas, min_replicas, durability: _, placement, labels, limits, wrapped_key: _ } = self;
+        let Self {
+            replicas,
+            min_replicas,
+            durability: _,
+            placement,
+            labels,
+            limits,
+            wrapped_key: _,
+            shared: _,
+        } = self;
         rules::check_replicas(*replicas)?;
         rules::check_labels(&placement.on)?;
         rules::check_labels(labels)?;
@@ -52,8 +72,19 @@ impl VolumeSettings {
 
     /// The oldest format that can store these settings.
     pub(crate) fn needs(&self) -> Format {
-        let Self { replicas: _, min_replicas: _, durability: _, placement, labels, limits, wrapped_key } =
-            self;
+        let Self {
+            replicas: _,
+            min_replicas: _,
+            durability: _,
+            placement,
+            labels,
+            limits,
+            wrapped_key,
+            shared,
+        } = self;
+        if *shared {
+            return Format::V7;
+        }
         if *limits != IoLimits::default() || wrapped_key.is_some() {
             return Format::V6;
         }
@@ -89,5 +120,5 @@ macro_rules! has_settings {
 }
 
 has_settings!(CreateVolumeRequest, CreateVolumeCommand, StateVolume, Volume: {
-    replicas, min_replicas, durability, placement, labels, limits, wrapped_key
+    replicas, min_replicas, durability, placement, labels, limits, wrapped_key, shared
 });

@@ -290,6 +290,12 @@ impl State {
         volumes.into_iter().flatten().filter_map(|id| self.volumes.get(id))
     }
 
+    /// The volumes attached to a gateway, and the shared ones that are published to it, in order.
+    pub fn volumes_watched_by(&self, gateway: &GatewayId) -> impl Iterator<Item = &Volume> {
+        let volumes = self.index.by_gateway.get(gateway).map(|at| at.volumes.union(&at.shared));
+        volumes.into_iter().flatten().filter_map(|id| self.volumes.get(id))
+    }
+
     /// The processes that have attachments, each with its gateway.
     pub fn attached_processes(&self) -> impl Iterator<Item = (&GatewayId, InstanceId)> {
         let gateways = self.index.by_gateway.iter();

@@ -1,6 +1,6 @@
 //! A volume: what clients see, who may write, and its snapshots.
 
-use crate::access::{Access, Content};
+use crate::access::{Access, Content, Publication};
 use crate::commands::{RequestId, SegmentAt};
 use crate::encryption::Rekeying;
 use crate::group::Group;
@@ -128,7 +128,7 @@ pub struct Volume {
     pub content: Content,
     /// Its persistent reservations, if it ever had any.
     pub reservations: Option<Reservations>,
-    /// The gateway that iSCSI initiators are sent to, until the volume is next attached for clients.
+    /// The gateway that iSCSI initiators are sent to, or whose turn is next, until the volume is next attached for clients.
     pub successor: Option<GatewayId>,
     /// Whether this is a tombstone.
     pub deleting: bool,
@@ -139,7 +139,7 @@ pub struct Volume {
     /// Who may write.
     pub attachment: Option<Attachment>,
     /// The gateway that last served clients, and since which epoch. It outlives the attachment: a gateway that is
-    /// upgraded detaches and attaches again.
+    /// upgraded detaches and attaches again. A shared volume's clients go by the runs of its publications instead.
     pub run: Option<Run>,
     /// Whether the last attachment ended without confirming that every replica is complete, so that a steward has to
     /// check.
@@ -281,6 +281,22 @@ impl Volume {
         self.attachment.as_ref().filter(|attachment| !attachment.purpose.is_steward())
     }
 
+    /// Its publication. Of several, the one whose turn it is, or else the oldest.
+    pub fn publication(&self) -> Option<&Publication> {
+        let held = self.serving().and_then(|attachment| self.access.publication_of(&attachment.gateway));
+        held.or(self.access.publications().first())
+    }
+
+    /// The gateways that take turns on it, including those that are being fenced.
+    pub fn sharers(&self) -> impl Iterator<Item = &GatewayId> {
+        self.access.publications().iter().filter(|_| self.settings.shared).map(|known| &known.gateway)
+    }
+
+    /// The gateway whose turn is next, if the volume is shared and one is named (rule T2).
+    pub fn next_in_turn(&self) -> Option<&GatewayId> {
+        self.successor.as_ref().filter(|_| self.settings.shared)
+    }
+
     /// Like [`Volume::end_attachment`], but a steward stays.
     pub(crate) fn stop_serving(&mut self) {
         if self.serving().is_some() {
@@ -301,7 +317,13 @@ impl Volume {
     pub(crate) fn shut_out(&mut self) {
         self.unused_since = None;
         self.end_attachment();
+        self.end_runs();
+    }
+
+    /// What clients have cached no longer counts, at any gateway.
+    pub(crate) fn end_runs(&mut self) {
         self.run = None;
+        self.access.end_runs(None);
     }
 
     /// Makes this a tombstone, whose replicas are dropped.
@@ -323,13 +345,17 @@ impl Volume {
         self.reservations.as_ref().is_some_and(|stored| !stored.table().registrations.is_empty())
     }
 
-    /// Whether a leader has to look after the volume: to finish a change, a snapshot or a fence, to appoint or
-    /// relieve a steward, or to give it a copy that it lacks.
+    /// Whether a leader has to look after the volume: to finish a change, a snapshot, a fence or a change of turns, to
+    /// appoint or relieve a steward, or to give it a copy that it lacks.
     pub(crate) fn is_tended(&self) -> bool {
         let steward = self.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward());
         let is_shrunk = self.shrunk_segments().next().is_some();
         let has_work = steward || self.dirty || is_shrunk || self.is_awaited() || self.is_changing();
-        !self.deleting && (has_work || self.has_outdated() || self.has_background_work())
+        !self.deleting
+            && (has_work
+                || self.has_outdated()
+                || self.has_background_work()
+                || self.next_in_turn().is_some())
     }
 
     /// The snapshot with this id.
@@ -380,7 +406,8 @@ impl Volume {
     pub fn unbroken_since(&self) -> Option<Epoch> {
         let serving = self.serving()?;
         // An attachment for clients always has a run: it starts one or continues one.
-        Some(self.run.as_ref().map_or(serving.epoch, |run| run.since))
+        let own = self.access.publication_of(&serving.gateway).and_then(|known| known.run_since);
+        Some(own.or(self.run.as_ref().map(|run| run.since)).unwrap_or(serving.epoch))
     }
 
     /// Replaces the attachment. A snapshot that was being taken ends with it, because its records are only in that

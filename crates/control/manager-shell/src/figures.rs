@@ -41,6 +41,7 @@ impl Collector for Figures {
         };
         let shut_out = of_leader(|view| view.nodes_shut_out().len());
         let wrong_clocks = of_leader(|view| view.wrong_clocks().len());
+        let contended = of_leader(|view| view.contended_volumes().len());
         let authorities = count(self.0.state().security().trust().authorities.len());
         let volumes = Family::<StateLabel, Gauge>::default();
         let (nodes, online, [retained, filling, sourceless]) = {
@@ -77,6 +78,7 @@ impl Collector for Figures {
             ("volumes_retained", "Deleted volumes that are kept for their snapshots", retained),
             ("volumes_filling", "Volumes that are being flattened, or copied after a rollback", filling),
             ("volumes_lacking_source", "Volumes whose source is lost, at least in part", sourceless),
+            ("volumes_contended", "Shared volumes with over 60 turns a minute (0 on followers)", contended),
             ("nodes", "Storage nodes that are registered", nodes),
             (
                 "lost_copies",

@@ -30,6 +30,7 @@ impl GatewayView {
         if let Some(difference) = next.difference.take() {
             let changed = difference.volumes.into_iter().collect();
             keep_others(&mut self.volumes, &mut next.volumes, &changed, |volume| volume.id);
+            keep_others(&mut self.published, &mut next.published, &changed, |volume| volume.id);
             keep_others(&mut self.nodes, &mut next.nodes, &difference.nodes.into_iter().collect(), |node| {
                 node.node
             });

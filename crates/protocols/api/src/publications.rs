@@ -24,11 +24,6 @@ impl Volume {
         self.publication_of(gateway).is_some_and(|known| !known.withdrawn)
     }
 
-    /// The gateway that has the volume for clients. If the volume is shared, it is that gateway's turn.
-    pub fn holder(&self) -> Option<&str> {
-        self.attachment.as_ref().filter(|at| !at.steward).map(|at| at.gateway.as_str())
-    }
-
     /// For a shared volume, the first epoch of a gateway's run, or the next epoch if it has none. A client of that
     /// gateway that was told an earlier epoch must not continue (rule T6).
     pub fn run_since(&self, gateway: &str) -> u64 {

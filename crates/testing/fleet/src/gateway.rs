@@ -53,7 +53,7 @@ pub struct Gateway {
     pub stalled_fills: BTreeSet<u64>,
     /// The volumes whose fills take a thousand times as long, although nothing holds them up.
     pub slow_fills: BTreeSet<u64>,
-    /// Whether, as a steward, it still waits for the leases of earlier gateways.
+    /// Whether it still waits for the leases of earlier gateways.
     pub awaits_leases: bool,
     /// Its keys.
     pub keys: Keys,
@@ -135,6 +135,7 @@ impl Gateway {
                 machine,
                 knows_publications: true,
                 knows_groups: true,
+                knows_turns: true,
                 probes: true,
                 knows_sources: true,
                 knows_encryption: true,
@@ -161,7 +162,7 @@ impl Gateway {
         self.life = Life::Running;
     }
 
-    /// The request with which it takes a volume over for a client.
+    /// The request with which it takes a volume over for a client, or asks for a turn.
     pub fn attach(&self, volume: &str) -> Request {
         let (gateway, instance) = (self.heartbeat.gateway.clone(), self.heartbeat.instance.clone());
         Request::Attach(v1::AttachRequest {
@@ -169,6 +170,7 @@ impl Gateway {
             gateway,
             instance,
             take_over: true,
+            knows_turns: self.heartbeat.knows_turns,
             knows_sources: self.heartbeat.knows_sources,
             knows_encryption: self.heartbeat.knows_encryption,
             ..Default::default()
@@ -195,6 +197,11 @@ impl Gateway {
     /// From now on it speaks as a version that knows no sources, or as one that does.
     pub fn set_knows_sources(&mut self, knows_sources: bool) {
         self.heartbeat.knows_sources = knows_sources;
+    }
+
+    /// The same for shared volumes.
+    pub fn set_knows_turns(&mut self, knows_turns: bool) {
+        self.heartbeat.knows_turns = knows_turns;
     }
 
     /// The same for encryption.
@@ -427,7 +434,7 @@ impl Served {
             epoch: self.attachment.epoch,
             clients: u32::from(!self.attachment.steward),
             available: true,
-            exclusive: self.attachment.steward,
+            exclusive: true,
             snapshots: self.taken.clone(),
             pauses: self.pauses.iter().map(|(id, pause)| (*id, (*pause).into())).collect(),
             replicas: self.members.iter().map(replica).collect(),

@@ -34,11 +34,13 @@ mod temporary;
 #[cfg(test)]
 mod tests;
 mod troubles;
+mod turns;
 mod upkeep;
 
 pub(crate) use policies::{Delay, Findings};
 pub(crate) use stewards::is_hopeless;
 pub(crate) use troubles::Trouble;
+pub(crate) use turns::{TURNS_PER_MINUTE_MAX, Verdict};
 
 use crate::live::Live;
 use crate::view::View;
@@ -91,6 +93,7 @@ macro_rules! duties {
 duties! {
     health: health::NodeHealth, every Check;
     ended: attachments::EndedAttachments, every Check;
+    turns: turns::Turns, every Check;
     damage: damage::Damage, every Check;
     groups: groups::Groups, every Check;
     steps: steps::Steps, every Check;

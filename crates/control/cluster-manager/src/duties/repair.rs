@@ -223,7 +223,8 @@ impl Gateways for Reported<'_> {
     }
 
     fn client_machine(&self, volume: &Volume) -> Option<&str> {
-        self.view.live.current_report(volume).filter(|report| report.clients > 0)?;
+        let is_settled = self.view.duties.turns.is_settled(self.view.live, volume);
+        self.view.live.current_report(volume).filter(|report| report.clients > 0 && is_settled)?;
         let gateway = self.view.live.gateways().get(&volume.attachment.as_ref()?.gateway)?;
         Some(gateway.machine.as_str()).filter(|machine| !machine.is_empty())
     }

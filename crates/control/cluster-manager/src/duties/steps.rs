@@ -6,7 +6,9 @@ use super::stewards::{Slots, Stewards};
 use super::{Duty, outdated, sources};
 use crate::live::AttachmentReport;
 use crate::view::View;
-use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence, Shrink};
+use quoin_cluster::commands::{
+    CommitSnapshot, EnterJoint, FinishChange, FinishFence, FinishSharedFence, Shrink,
+};
 use quoin_cluster::majority::Tally;
 use quoin_cluster::{
     Attachment, ChangeStage, Command, Feature, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
@@ -39,7 +41,9 @@ impl Duty for Steps {
                 break;
             }
             steps.extend(
-                next_step(view, volume).or_else(|| self.stewards.next_step(view, volume, &mut slots)),
+                end_shared_fence(view, volume)
+                    .or_else(|| next_step(view, volume))
+                    .or_else(|| self.stewards.next_step(view, volume, &mut slots)),
             );
         }
         steps
@@ -84,6 +88,13 @@ fn stage(segment: &Segment) -> Option<ChangeStage> {
 fn end_fence(volume: &Volume, steward: &Attachment, report: &AttachmentReport) -> Option<Command> {
     let is_done = volume.access.fencing().is_some() && report.exclusive;
     is_done.then_some(FinishFence { volume: volume.id, epoch: steward.epoch }.into())
+}
+
+/// Rule T7. Earlier attachments stay shut out, so the report counts even if its gateway has fallen silent since.
+fn end_shared_fence(view: View<'_>, volume: &Volume) -> Option<Command> {
+    let gateway = volume.access.fencing().filter(|_| volume.settings.shared)?.clone();
+    let report = view.live.attachment_report(volume).filter(|report| report.exclusive)?;
+    Some(FinishSharedFence { volume: volume.id, gateway, epoch: report.epoch }.into())
 }
 
 fn commit_snapshot(

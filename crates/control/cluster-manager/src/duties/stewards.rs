@@ -148,6 +148,8 @@ impl Stewards {
     ) -> Option<Command> {
         let fenced = volume.access.fencing();
         let avoid = match &volume.attachment {
+            // T2: the successor is about to attach, and does a steward's work, too.
+            None if volume.next_in_turn().is_some() => return None,
             None if self.needs_steward(view, volume) => fenced.cloned(),
             None if self.background.is_promising(view, volume) && can_be_stewarded(view.state, volume) => {
                 return slots.take_background(view, volume).map(|next| assign(volume, next));

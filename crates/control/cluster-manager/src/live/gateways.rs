@@ -36,6 +36,8 @@ pub(crate) struct GatewayReport {
     pub(crate) knows_encryption: bool,
     /// Whether it is new enough to pause for groups of snapshots.
     pub(crate) knows_groups: bool,
+    /// Whether it is new enough for shared volumes.
+    knows_turns: bool,
     /// Whether it is new enough to probe storage nodes.
     pub(crate) probes: bool,
     /// Missing if the gateway is older than 0.4.0.
@@ -108,6 +110,7 @@ impl Live {
             knows_sources: heartbeat.knows_sources,
             knows_encryption: heartbeat.knows_encryption,
             knows_groups: heartbeat.knows_groups,
+            knows_turns: heartbeat.knows_turns,
             probes: heartbeat.probes,
             seen: heartbeat.seen.map(|seen| self.read_seen(seen)),
             load: heartbeat.load,
@@ -180,6 +183,10 @@ impl Live {
 
     pub(crate) fn knows_encryption(&self, gateway: &GatewayId) -> bool {
         self.gateways.get(gateway).is_some_and(|report| report.knows_encryption)
+    }
+
+    pub(crate) fn knows_turns(&self, gateway: &GatewayId) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| report.knows_turns)
     }
 
     pub(crate) fn knows_groups(&self, gateway: &GatewayId) -> bool {

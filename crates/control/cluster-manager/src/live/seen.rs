@@ -80,12 +80,19 @@ impl Live {
         let serving = volume.and_then(Volume::serving).map(|attachment| &attachment.gateway);
         let reporting = self.online_gateways().filter(|(_, report)| report.attachments.contains_key(&id));
         let attaching = self.attaching.keys().filter(|(volume, _)| *volume == id).map(|(_, gateway)| gateway);
+        let sharing = volume.into_iter().flat_map(Volume::sharers);
         // A gateway gets no view for what happens to a volume after it has lost it.
         let awaited = |gateway: &GatewayId| AwaitedView {
             gateway: gateway.clone(),
             revision: changed.min(state.gateway_revision(gateway)),
         };
-        reporting.map(|(gateway, _)| gateway).chain(attaching).chain(serving).map(awaited).collect()
+        reporting
+            .map(|(gateway, _)| gateway)
+            .chain(attaching)
+            .chain(serving)
+            .chain(sharing)
+            .map(awaited)
+            .collect()
     }
 
     /// Whether it is worth waiting for this. It is not if the gateway is silent, or too old to say what it has applied.

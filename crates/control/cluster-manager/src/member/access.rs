@@ -183,6 +183,16 @@ impl Caller {
         Err(Refused::new(RefusalKind::Denied, "not_own", message, hint))
     }
 
+    /// Whether it may replace a volume's name or contents. Controllers only need that for the disks of virtual machines.
+    pub(super) fn may_replace(&self, volume: &Volume, verb: &str) -> Result<(), Refused> {
+        if volume.settings.shared || self.principal().is_none_or(|own| own.role != Role::Controller) {
+            return Ok(());
+        }
+        let message =
+            format!("{self} may only {verb} shared volumes; volume `{}` needs the role admin", volume.name);
+        Err(denied("not_allowed", message))
+    }
+
     /// Whether it may watch a storage node's replicas.
     pub fn may_watch_node(&self, node: NodeId, state: &State) -> Result<(), Refused> {
         let is_own = self.principal().is_none_or(|own| is_node(node.0, &own.name, state));
@@ -212,10 +222,13 @@ impl Caller {
         };
         let gateway = quoin_types::GatewayId(name.clone());
         let inherits = |own: &Volume| own.source.is_some_and(|source| source.snapshot == snapshot);
+        let has_it = |own: &&Volume| {
+            own.access.admits(&gateway) || own.attachment.as_ref().is_some_and(|at| at.gateway == gateway)
+        };
         let is_guard_known = volume.retained.is_none() || state.supports(Feature::RetainedGuards);
         let is_admitted = volume.access.admits(&gateway) && is_guard_known;
         let is_held = volume.snapshot(snapshot).is_some_and(|snapshot| !snapshot.holds.is_empty());
-        if is_admitted || is_held || state.volumes_attached_to(&gateway).any(inherits) {
+        if is_admitted || is_held || state.volumes_watched_by(&gateway).filter(has_it).any(inherits) {
             return Ok(());
         }
         let message = format!(

@@ -20,6 +20,7 @@ macro_rules! requests {
         $generate! {
             Cluster {
                 create_volume CreateVolume(v1::CreateVolumeRequest) -> v1::Volume = volumes::create, Controllers, Grows;
+                check_sharing CheckSharing(v1::CheckSharingRequest) -> v1::CheckSharingReply = volumes::check_sharing, Viewers, Reads;
                 get_volume GetVolume(v1::GetVolumeRequest) -> v1::Volume = volumes::get, Viewers, Reads;
                 list_volumes ListVolumes(v1::ListVolumesRequest) -> v1::ListVolumesReply = volumes::list, Viewers, Reads;
                 list_volume_summaries ListVolumeSummaries(v1::ListVolumeSummariesRequest) -> v1::ListVolumeSummariesReply = volumes::summaries, Viewers, Reads;
@@ -28,14 +29,14 @@ macro_rules! requests {
                 modify_volume ModifyVolume(v1::ModifyVolumeRequest) -> v1::Volume = volumes::modify, Controllers, Changes;
                 limit_volume LimitVolume(v1::LimitVolumeRequest) -> v1::Volume = volumes::limit, Controllers, Changes;
                 rewrap_volume RewrapVolume(v1::RewrapVolumeRequest) -> v1::Volume = encryption::rewrap, Controllers, Changes;
-                rename_volume RenameVolume(v1::RenameVolumeRequest) -> v1::Volume = volumes::rename, Admins, Changes;
+                rename_volume RenameVolume(v1::RenameVolumeRequest) -> v1::Volume = volumes::rename, Controllers, Changes;
                 get_capacity GetCapacity(v1::GetCapacityRequest) -> v1::Capacity = volumes::capacity, Viewers, Reads;
 
                 retain_volume RetainVolume(v1::RetainVolumeRequest) -> v1::DeleteVolumeReply = volumes::retain, Controllers, Changes;
                 clone_volume CloneVolume(v1::CloneVolumeRequest) -> v1::Volume = clones::create, Controllers, Grows;
                 flatten_volume FlattenVolume(v1::FlattenVolumeRequest) -> v1::Volume = clones::flatten, Controllers, Changes;
                 forget_source ForgetSource(v1::ForgetSourceRequest) -> v1::Volume = clones::forget_source, Admins, Changes;
-                roll_back RollBack(v1::RollBackRequest) -> v1::RollBackReply = rollback::roll_back, Admins, Grows;
+                roll_back RollBack(v1::RollBackRequest) -> v1::RollBackReply = rollback::roll_back, Controllers, Grows;
                 hold_snapshot HoldSnapshot(v1::HoldSnapshotRequest) -> v1::HoldSnapshotReply = snapshots::hold, Controllers, Changes;
 
                 publish_volume PublishVolume(v1::PublishVolumeRequest) -> v1::Volume = publications::publish, Controllers, Changes;

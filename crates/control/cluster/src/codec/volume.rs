@@ -65,23 +65,32 @@ impl From<&Publication> for v1::Publication {
             gateway: known.gateway.0.clone(),
             read_only: known.read_only,
             opened: known.stage != PublicationStage::Unused,
-            withdrawn: known.stage == PublicationStage::Withdrawn,
+            withdrawn: known.is_withdrawn(),
+            unbroken_since: known.run_since.to_message(),
         }
     }
 }
 
-fn access(guarded: bool, publication: Option<v1::Publication>) -> Access {
-    let Some(m) = publication else { return Access::unpublished(guarded) };
-    let stage = match (m.withdrawn, m.opened) {
-        (true, _) => PublicationStage::Withdrawn,
-        (false, true) => PublicationStage::Opened,
-        (false, false) => PublicationStage::Unused,
-    };
-    Access::Published(Publication { gateway: GatewayId(m.gateway), read_only: m.read_only, stage })
+impl From<v1::Publication> for Publication {
+    fn from(m: v1::Publication) -> Self {
+        let stage = match (m.withdrawn, m.opened) {
+            (true, _) => PublicationStage::Withdrawn,
+            (false, true) => PublicationStage::Opened,
+            (false, false) => PublicationStage::Unused,
+        };
+        let run_since = (m.unbroken_since > 0).then_some(Epoch(m.unbroken_since));
+        Self { gateway: GatewayId(m.gateway), read_only: m.read_only, stage, run_since }
+    }
+}
+
+fn access(guarded: bool, publications: impl Iterator<Item = v1::Publication>) -> Access {
+    let all: Vec<Publication> = publications.map(Into::into).collect();
+    if all.is_empty() { Access::unpublished(guarded) } else { Access::Published(all) }
 }
 
 /// A volume's record has its segments packed; in the head of a snapshot of format 4 they are not.
 pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
+    let is_shared = volume.settings.shared;
     v1::StateVolume {
         id: volume.id.0,
         name: volume.name.clone(),
@@ -95,7 +104,8 @@ pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
         packed: is_record.then(|| segment::pack(&volume.segments)),
         created_unix_ms: volume.created_unix_ms,
         guarded: volume.access != Access::Open,
-        publication: volume.access.publication().map(Into::into),
+        publication: volume.publication().filter(|_| !is_shared).map(Into::into),
+        publications: volume.access.publications().iter().filter(|_| is_shared).map(Into::into).collect(),
         content: volume.content.to_message(),
         reservations: volume.reservations.to_message(),
         successor: volume.successor.to_message(),
@@ -153,7 +163,7 @@ pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         rekeying: Codec::from_message(m.rekeying)?,
         retained: Retained::of(m.retained, m.trimmed),
         created_unix_ms: m.created_unix_ms,
-        access: access(m.guarded, m.publication),
+        access: access(m.guarded, m.publication.into_iter().chain(m.publications)),
         content: Codec::from_message(m.content)?,
         reservations: Codec::from_message(m.reservations)?,
         successor: Codec::from_message(m.successor)?,

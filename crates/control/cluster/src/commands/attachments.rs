@@ -106,7 +106,7 @@ fn begin_epoch(
         let lossy = salvaged.is_some();
         if !purpose.is_steward() {
             salvaged.into_iter().for_each(|salvaged| salvaged.reopened_in = Some(epoch));
-            volume.access.note_opened();
+            volume.access.open(gateway, volume.settings.shared.then_some(epoch));
             volume.successor = None;
         }
         let gateway = gateway.clone();
@@ -193,6 +193,7 @@ impl MarkLossy {
                 if let Some(run) = &mut volume.run {
                     run.since = epoch;
                 }
+                volume.access.end_runs(Some(epoch));
             });
         }
         Ok(Outcome::Done)

@@ -85,6 +85,7 @@ impl HandOver {
         let volume = state.living(id)?;
         let name = volume.name.clone();
         volume.check_open_to_clients()?;
+        super::check_unshared(volume, "it is not served over iSCSI")?;
         if volume.access != Access::Open {
             return Err(Refusal::Guarded(name));
         }

@@ -44,6 +44,7 @@ mod salvage;
 mod series;
 mod snapshots;
 mod standbys;
+mod turns;
 mod volumes;
 
 pub use attachments::*;
@@ -82,6 +83,7 @@ pub use rollback::*;
 pub use salvage::*;
 pub use snapshots::*;
 pub use standbys::*;
+pub use turns::*;
 pub use volumes::*;
 
 use crate::Format::{self, V4, V5, V6, V7};
@@ -186,7 +188,7 @@ commands! {
     RenameVolume(_) = RenameVolume, V6;
     DeleteVolume(_) = DeleteVolume, V4;
     RetainVolume(_) = RetainVolume, V6;
-    CloneVolume(_) = CloneVolume, V6;
+    CloneVolume(command) = CloneVolume, command.create.needs().max(V6);
     BeginCloneSnapshot(_) = BeginCloneSnapshot, V6;
     BeginRollback(_) = BeginRollback, V6;
     SetQuota(_) = SetQuota, V5;
@@ -264,6 +266,8 @@ commands! {
     PublishVolume = Publish, V5;
     WithdrawPublication = WithdrawFrom, V5;
     FinishFence = FencedByEpoch, V5;
+    FinishSharedFence = FinishSharedFence, V7;
+    NameSuccessor = NameSuccessor, V7;
     SetContent = SetContent, V5;
     SetReservations = SetReservations, V5;
     ClearReservations = ClearReservations, V5;

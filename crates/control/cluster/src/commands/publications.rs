@@ -1,4 +1,4 @@
-//! Publishes volumes, fences their gateways, and records whether they were handed out (rules P1 to P3).
+//! Publishes volumes, fences their gateways, and records whether they were handed out (rules P1 to P3, T7).
 
 use super::retake::retake_snapshots;
 use crate::access::{Access, Content, Publication, PublicationStage};
@@ -9,12 +9,20 @@ use quoin_types::{Epoch, GatewayId, VolumeId};
 
 /// Checks that no gateway has a publication of a volume.
 pub fn check_unpublished(volume: &Volume) -> Result<(), Refusal> {
-    let Some(known) = volume.access.publication() else { return Ok(()) };
+    let Some(known) = volume.publication() else { return Ok(()) };
     let (name, gateway) = (volume.name.clone(), known.gateway.clone());
     Err(match known.stage {
         PublicationStage::Withdrawn => Refusal::Fencing(name, gateway),
         PublicationStage::Unused | PublicationStage::Opened => Refusal::Published(name, gateway),
     })
+}
+
+/// Checks that no publication stands in the way of a new one for this gateway.
+fn check_free_for(volume: &Volume, gateway: &GatewayId) -> Result<(), Refusal> {
+    if volume.access.is_fencing(gateway) {
+        return Err(Refusal::Fencing(volume.name.clone(), gateway.clone()));
+    }
+    if volume.settings.shared { Ok(()) } else { check_unpublished(volume) }
 }
 
 /// Checks that a gateway may open a volume for clients (rule P1).
@@ -23,7 +31,7 @@ pub fn check_admitted(volume: &Volume, gateway: &GatewayId) -> Result<(), Refusa
     if volume.access.admits(gateway) {
         return Ok(());
     }
-    check_unpublished(volume)?;
+    check_free_for(volume, gateway)?;
     Err(Refusal::NotPublished(volume.name.clone(), gateway.clone()))
 }
 
@@ -56,14 +64,12 @@ impl PublishVolume {
         volume.check_open_to_clients()?;
         // Nobody knows what clients did before the volume was guarded.
         let had_clients = volume.access == Access::Open && volume.run.is_some();
-        let stage = match volume.access.publication().filter(|_| volume.access.admits(&gateway)) {
-            Some(known) if known.read_only == read_only => known.stage,
+        match volume.access.publication_of(&gateway).filter(|known| !known.is_withdrawn()) {
+            Some(known) if known.read_only == read_only => {}
             Some(_) => return Err(Refusal::PublishedOtherwise(volume.name.clone(), gateway)),
-            None => {
-                check_new(state, volume, self)?;
-                if had_clients { PublicationStage::Opened } else { PublicationStage::Unused }
-            }
-        };
+            None => check_new(state, volume, self)?,
+        }
+        let stage = if had_clients { PublicationStage::Opened } else { PublicationStage::Unused };
         state.change_volume(id, |volume| {
             if had_clients && (read_only || volume.run.as_ref().is_some_and(|run| run.gateway != gateway)) {
                 end_run(volume);
@@ -71,16 +77,23 @@ impl PublishVolume {
             if had_clients || !(self.sets_content || read_only) {
                 volume.content = Content::HandedOut;
             }
-            volume.access = Access::Published(Publication { gateway, read_only, stage });
-            volume.successor = None;
+            volume.access.publish(Publication { gateway, read_only, stage, run_since: None });
+            if !volume.settings.shared {
+                volume.successor = None;
+            }
         });
         Ok(())
     }
 }
 
 fn check_new(state: &State, volume: &Volume, wanted: &PublishVolume) -> Result<(), Refusal> {
-    check_unpublished(volume)?;
-    if volume.serving().is_some_and(|attachment| attachment.epoch != wanted.expected_epoch) {
+    check_free_for(volume, &wanted.gateway)?;
+    if volume.access.publications().len() >= rules::PUBLICATIONS_MAX {
+        return Err(Refusal::TooManyPublications(volume.name.clone(), rules::PUBLICATIONS_MAX));
+    }
+    if !volume.settings.shared
+        && volume.serving().is_some_and(|attachment| attachment.epoch != wanted.expected_epoch)
+    {
         return Err(Refusal::AttachedMeanwhile(volume.name.clone()));
     }
     let published = state.index.published.get(&wanted.gateway).copied().unwrap_or(0);
@@ -111,17 +124,27 @@ impl WithdrawPublication {
     /// Idempotent.
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         let Self { volume: id, ref gateway } = *self;
-        let known = state.living(id)?.access.publication().filter(|known| known.gateway == *gateway);
-        let Some(known) = known.cloned() else { return Ok(()) };
-        if state.volumes[&id].serving().is_some() {
+        let volume = state.living(id)?;
+        if volume.access.publication_of(gateway).is_none() {
+            return Ok(());
+        }
+        let is_shared = volume.settings.shared;
+        // T7: another gateway's turn goes on.
+        let had_it_last = !is_shared || volume.run.as_ref().is_some_and(|run| run.gateway == *gateway);
+        // After a recovery, the gateway may have had a later turn than the one that this state knows.
+        let needs_new_epoch = is_shared && volume.epoch < state.first_epoch();
+        if needs_new_epoch || (had_it_last && volume.serving().is_some()) {
             retake_snapshots(state, id);
         }
         state.change_volume(id, |volume| {
-            end_run(volume);
-            volume.access = match known.stage {
-                PublicationStage::Unused => Access::Guarded,
-                _ => Access::Published(Publication { stage: PublicationStage::Withdrawn, ..known }),
-            };
+            if had_it_last {
+                end_run(volume);
+            }
+            if needs_new_epoch {
+                volume.end_attachment();
+            }
+            volume.successor.take_if(|next| next == gateway);
+            volume.access.withdraw(gateway);
         });
         Ok(())
     }
@@ -139,17 +162,42 @@ pub struct FinishFence {
 amendment_codec!(FinishFence <=> u64 as epoch);
 
 impl FinishFence {
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let volume = state.living(self.volume)?;
+        let gateway = volume
+            .access
+            .fencing()
+            .cloned()
+            .ok_or_else(|| Refusal::AttachedMeanwhile(volume.name.clone()))?;
+        FinishSharedFence { volume: self.volume, gateway, epoch: self.epoch }.apply(state)
+    }
+}
+
+/// Like [`FinishFence`], for one of several publications (rule T7).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FinishSharedFence {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The gateway that is fenced.
+    pub gateway: GatewayId,
+    /// The attachment that has reported that all earlier ones are shut out: a steward's, or another gateway's turn.
+    pub epoch: Epoch,
+}
+
+amendment_codec!(FinishSharedFence <=> stored::FinishSharedFence { gateway, epoch });
+
+impl FinishSharedFence {
     /// Any later publication that needs a fence has raised the epoch, so a late command cannot end it.
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
-        let Self { volume: id, epoch } = *self;
+        let Self { volume: id, ref gateway, epoch } = *self;
         let volume = state.living(id)?;
         let name = volume.name.clone();
-        let is_present = volume.attachment.as_ref().is_some_and(|steward| steward.epoch == epoch);
-        let Some(gateway) = volume.access.fencing().filter(|_| is_present) else {
+        let is_present = volume.attachment.as_ref().is_some_and(|present| present.epoch == epoch);
+        if !is_present || !volume.access.is_fencing(gateway) {
             return Err(Refusal::AttachedMeanwhile(name));
-        };
+        }
         let text = format!("gateway {gateway} can no longer read or write volume {name}");
-        state.change_volume(id, |volume| volume.access = Access::Guarded);
+        state.change_volume(id, |volume| volume.access.end_publication(gateway));
         state.record("volume_fenced", &name, text);
         Ok(())
     }
@@ -173,7 +221,10 @@ impl SetContent {
         let Self { volume: id, ref gateway, content } = *self;
         let volume = state.living(id)?;
         check_admitted(volume, gateway)?;
-        match volume.access.publication() {
+        if content == Content::Formatting {
+            super::check_unshared(volume, "it cannot be mounted as a filesystem")?;
+        }
+        match volume.access.publication_of(gateway) {
             None => return Err(Refusal::NotPublished(volume.name.clone(), gateway.clone())),
             Some(known) if known.read_only || content < volume.content => {
                 return Err(Refusal::MayNotFormat(volume.name.clone()));

@@ -109,7 +109,7 @@ codec!(RestoreVolume <=> v1::RestoreVolumeCommand { create, job, source_key });
 
 impl RestoreVolume {
     pub(super) fn needs(&self) -> Format {
-        if self.source_key.is_some() { Format::V7 } else { Format::V6 }
+        if self.source_key.is_some() { Format::V7 } else { self.create.needs().max(Format::V6) }
     }
 
     /// Checks whether the backup fits into the volume, and returns its pin.

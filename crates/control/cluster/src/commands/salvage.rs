@@ -72,7 +72,7 @@ impl Salvage {
             lost.for_each(|snapshot| snapshot.incomplete = true);
             if self.lossy {
                 // What clients have cached no longer fits the volume.
-                volume.run = None;
+                volume.end_runs();
                 volume.unused_since = None;
                 volume.salvaged = Some(Salvaged { unix_ms, reopened_in: None });
             }

@@ -86,7 +86,7 @@ impl CreateVolume {
             segment_bytes,
             settings: settings.clone(),
             created_unix_ms: state.unix_ms(),
-            access: Access::unpublished(guarded),
+            access: Access::unpublished(guarded || settings.shared),
             segments,
             ..Volume::default()
         })
@@ -119,6 +119,7 @@ impl ModifyVolume {
         settings.durability = self.durability.unwrap_or(settings.durability);
         rules::check_labels(&settings.labels)?;
         if self.unguard {
+            super::check_unshared(volume, "it stays guarded")?;
             publications::check_unpublished(volume)?;
         }
         state.change_volume(self.volume, |volume| {
@@ -155,9 +156,12 @@ impl RenameVolume {
         if state.volume_named(name).is_some() {
             return Err(Refusal::VolumeExists(name.clone()));
         }
-        if volume.access != Access::Open {
+        if volume.access != Access::Open
+            && (is_of_csi_driver(volume) || !state.supports(Feature::GuardedRenames))
+        {
             return Err(Refusal::GuardedKeepsName(former));
         }
+        publications::check_unpublished(volume)?;
         if volume.is_taking() {
             return Err(Refusal::SnapshotInProgress(former));
         }
@@ -185,6 +189,14 @@ impl RenameVolume {
         state.record("volume_renamed", name, format!("volume {former} was renamed to {name}"));
         Ok(Outcome::Volume(id))
     }
+}
+
+/// The driver leaves no certain mark, so this goes by the labels and names that it gives.
+fn is_of_csi_driver(volume: &Volume) -> bool {
+    let is_generated = ["pvc-", "csi-"].iter().any(|prefix| volume.name.starts_with(prefix));
+    let mut labels = volume.settings.labels.keys();
+    (is_generated && !volume.name.contains('/'))
+        || labels.any(|key| key == "claim" || key.starts_with("csi.quoin.io/"))
 }
 
 /// Grows a volume.

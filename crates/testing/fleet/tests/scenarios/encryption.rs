@@ -239,8 +239,11 @@ fn a_missing_key_does_not_restart_a_fence() {
     let Request::Attach(attach) = fleet.gateways[0].attach("new") else { unreachable!() };
     let data_keys = named(&fleet, "new").wrapped_keys().map(|key| key.id().0.into()).collect();
     fleet.call(v1::AttachRequest { data_keys, ..attach }).unwrap();
-    let fence =
-        v1::FenceRequest { volume: reference(&fleet, "new"), gateway: "gateway-1".into(), if_silent: false };
+    let fence = v1::FenceRequest {
+        volume: reference(&fleet, "new"),
+        gateway: "gateway-1".into(),
+        ..Default::default()
+    };
     assert!(!fleet.call(fence).unwrap().done);
     fleet.run(2 * SECOND);
     let epoch = named(&fleet, "new").epoch;

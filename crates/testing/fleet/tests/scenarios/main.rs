@@ -53,6 +53,7 @@ mod space;
 mod standby_groups;
 mod standbys;
 mod status;
+mod turns;
 mod usage;
 mod useless;
 mod world;

@@ -127,12 +127,14 @@ fn no_command_enters_the_log_before_all_managers_know_it() {
     let requests: Vec<Request> = vec![
         v1::LimitVolumeRequest { volume: volume.clone(), change: None }.into(),
         v1::LimitVolumeRequest::default().into(),
+        v1::CheckSharingRequest {}.into(),
         v1::CreateVolumeRequest { limits, ..create.clone() }.into(),
         v1::RenameVolumeRequest { volume: volume.clone(), name }.into(),
         v1::ModifyVolumeRequest { volume, set_labels: labels.clone(), ..Default::default() }.into(),
         v1::LabelNodeRequest { name: "node-1".to_owned(), set: labels.clone(), remove: Vec::new() }.into(),
         // The command is old, but these fields are not.
         v1::CreateVolumeRequest { labels, ..create.clone() }.into(),
+        v1::CreateVolumeRequest { shared: true, ..create.clone() }.into(),
         v1::CreateVolumeRequest { guarded: true, ..create }.into(),
     ];
     for request in requests {

@@ -20,7 +20,12 @@ pub(crate) fn publish(fleet: &mut Fleet, id: u64, gateway: u64) -> Result<Reply,
 }
 
 pub(crate) fn fence(fleet: &mut Fleet, id: u64, if_silent: bool) -> Result<bool, Refused> {
-    let asked = v1::FenceRequest { volume: volume(fleet, id), gateway: "gateway-1".to_owned(), if_silent };
+    let asked = v1::FenceRequest {
+        volume: volume(fleet, id),
+        gateway: "gateway-1".to_owned(),
+        if_silent,
+        ..Default::default()
+    };
     Ok(fleet.call(asked)?.done)
 }
 

@@ -1,6 +1,6 @@
 //! Volumes that get another name.
 
-use crate::publications::{publish, volume};
+use crate::publications::{fence, publish, volume};
 use crate::*;
 use quoin_cluster_manager::watch::NodeWatch;
 use quoin_fleet::Life;
@@ -44,6 +44,9 @@ fn a_name_must_be_valid_and_free_and_fit_the_quotas() {
     rename(&mut fleet, 1, "team/b").unwrap();
     assert_eq!(rename(&mut fleet, 2, "team/c"), Err("over_quota"));
     publish(&mut fleet, 3, 1).unwrap();
+    assert_eq!(rename(&mut fleet, 3, "db"), Err("published"));
+    assert_eq!(fence(&mut fleet, 3, false), Ok(true));
+    rename(&mut fleet, 3, "pvc-1").unwrap();
     assert_eq!(rename(&mut fleet, 3, "db"), Err("guarded_keeps_name"));
     let snapshot =
         v1::CreateSnapshotRequest { volume: "volume-2".to_owned(), name: "s".to_owned(), no_wait: true };

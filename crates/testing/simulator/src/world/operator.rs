@@ -23,11 +23,11 @@ impl World {
         if !is_wanted || volume.is_none() || known.access.admits(gateway) {
             return;
         }
-        self.operate(match known.access.publication() {
+        self.operate(match known.publication() {
             Some(former) => Request::Fence(v1::FenceRequest {
                 volume,
                 gateway: former.gateway.0.clone(),
-                if_silent: false,
+                ..Default::default()
             }),
             None => Request::PublishVolume(v1::PublishVolumeRequest {
                 volume,

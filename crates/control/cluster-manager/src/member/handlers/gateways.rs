@@ -3,11 +3,13 @@
 use super::lookup::{instance_id, volume_in_use};
 use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
+use crate::duties::Verdict;
 use crate::live::{Claim, GatewayClaimant, InUse};
 use crate::view;
 use quoin_api::v1;
 use quoin_cluster::commands::{
-    Attach, Detach, MarkLossy, check_admitted, check_knows_encryption, check_knows_sources,
+    Attach, Detach, MarkLossy, NameSuccessor, check_admitted, check_knows_encryption, check_knows_sources,
+    check_knows_turns, check_unshared,
 };
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Feature, Outcome, Previous, Refusal, State, Volume};
@@ -26,6 +28,12 @@ pub(crate) fn attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<
     // The command has only the name, and the volume may have been renamed since it was planned.
     if request.volume_id != 0 && matches!(cx.trigger, Trigger::Applied(Err(Refusal::VolumeUnknown(_)))) {
         return Ok(Step::Read);
+    }
+    // The gateway has only been named as the successor.
+    if matches!(cx.trigger, Trigger::Applied(Ok(Outcome::Volume(_))))
+        && cx.state.answer_to(cx.request_id).is_none()
+    {
+        return may_attach(request, cx);
     }
     cx.change(
         |cx| match claim(&request.gateway, &request.instance, &request.machine, &request.gone, cx)? {
@@ -66,6 +74,9 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     let gateway = GatewayId(request.gateway.clone());
     let volume = wanted(request, cx.state)?;
     volume.check_primary()?;
+    if request.redirects {
+        check_unshared(volume, "it is not served over iSCSI")?;
+    }
     let takes_over = request.take_over
         || (request.take_over_epoch == Some(volume.epoch.0) && volume.access.admits(&gateway));
     if request.redirects
@@ -81,13 +92,16 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     check_admitted(volume, &gateway)?;
     check_knows_sources(volume, &gateway, request.knows_sources)?;
     check_knows_encryption(volume, &gateway, request.knows_encryption)?;
-    if volume.access.publication().is_some_and(|known| known.read_only) && !request.knows_publications {
+    check_knows_turns(volume, &gateway, request.knows_turns)?;
+    if volume.access.publication_of(&gateway).is_some_and(|known| known.read_only)
+        && !request.knows_publications
+    {
         let message =
             format!("gateway {gateway} runs an older version, which cannot keep a volume read-only");
         return Err(Refused::precondition("gateway_too_old", message, "upgrade it"));
     }
     let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
-    match cx.live.in_use(volume, Some(&gateway)) {
+    match cx.live.in_use(volume, Some(&gateway)).filter(|_| !volume.settings.shared) {
         Some(InUse::NotKnownYet { .. }) if !takes_over && cx.has_time_for(TIME_TO_ATTACH) => {
             Ok(Step::Wait(Until::Decidable))
         }
@@ -97,18 +111,43 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
             let wrapped_keys = volume.wrapped_keys().map(WrappedKey::to_bytes).collect();
             Ok(Step::Answer(v1::AttachReply { wrapped_keys, ..v1::AttachReply::default() }))
         }
-        _ => {
-            cx.live.attaching(volume.id, gateway.clone());
-            cx.live.client_arrives(volume, gateway.clone());
-            Ok(Step::propose(Attach {
-                volume: volume.name.clone(),
-                gateway,
-                instance: instance_id(&request.instance)?,
-                expected_epoch: volume.epoch,
-                knows_sources: request.knows_sources && cx.state.supports(Feature::Sources),
-            }))
+        _ if volume.settings.shared => ask_for_turn(request, volume, cx),
+        _ => propose_attachment(request, volume, cx),
+    }
+}
+
+/// Rule T2. The answer never waits for the holder, because the gateway attaches no other volume meanwhile (rule A4).
+fn ask_for_turn(request: &v1::AttachRequest, volume: &Volume, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
+    let gateway = GatewayId(request.gateway.clone());
+    match cx.duties.turns.ask(cx.state, cx.live, volume, &gateway) {
+        Verdict::Attach => propose_attachment(request, volume, cx),
+        Verdict::Name => {
+            let command =
+                NameSuccessor { volume: volume.id, gateway: Some(gateway), expected_epoch: volume.epoch };
+            Ok(Step::ProposeAlso(command.into()))
+        }
+        Verdict::Wait(detail) => {
+            let queued = Some(v1::Queued { volume: volume.id.0, revision: volume.revision, detail });
+            Ok(Step::Answer(v1::AttachReply { queued, ..v1::AttachReply::default() }))
         }
     }
+}
+
+fn propose_attachment(
+    request: &v1::AttachRequest,
+    volume: &Volume,
+    cx: &mut Context<'_>,
+) -> Next<v1::AttachReply> {
+    let gateway = GatewayId(request.gateway.clone());
+    cx.live.attaching(volume.id, gateway.clone());
+    cx.live.client_arrives(volume, gateway.clone());
+    Ok(Step::propose(Attach {
+        volume: volume.name.clone(),
+        gateway,
+        instance: instance_id(&request.instance)?,
+        expected_epoch: volume.epoch,
+        knows_sources: request.knows_sources && cx.state.supports(Feature::Sources),
+    }))
 }
 
 fn has_keys(request: &v1::AttachRequest, volume: &Volume) -> bool {
@@ -143,6 +182,7 @@ fn attached(
         volume: Some(view::with_reservations(view::gateway_volume(volume), volume)),
         naming: state.naming(),
         redirect: None,
+        queued: None,
         nodes: view::node_addresses(state, &view::nodes_of(state, [volume])),
         cluster_id: view::cluster_id(state),
         previous_epoch: previous.map_or(0, |previous| previous.epoch.0),

@@ -20,7 +20,7 @@ pub(super) fn redirect(
     entry: &GatewayId,
     cx: &Context<'_>,
 ) -> Option<Step<v1::AttachReply>> {
-    let published = volume.access.publication().map(|known| &known.gateway);
+    let published = volume.publication().map(|known| &known.gateway);
     let meant = published.filter(|gateway| volume.access.admits(gateway)).or(volume.successor.as_ref());
     if let Some(step) =
         meant.filter(|meant| *meant != entry).and_then(|meant| send_to(meant, volume, entry, cx))

@@ -4,7 +4,7 @@ use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_
 use crate::live::InUse;
 use crate::view::cluster_id;
 use quoin_api::v1;
-use quoin_cluster::commands::Detach;
+use quoin_cluster::commands::{Detach, check_unpublished};
 use quoin_cluster::{ClusterTime, Node, Outcome, Refusal, Snapshot, State, Volume};
 use quoin_types::{InstanceId, NodeId, SnapshotId, VolumeId};
 
@@ -130,6 +130,10 @@ pub(super) fn until_closed<R>(
     hint: &str,
     cx: &mut Context<'_>,
 ) -> Result<Option<Step<R>>, Refused> {
+    // Only the gateway that has the turn reports its clients.
+    if volume.settings.shared {
+        check_unpublished(volume)?;
+    }
     if let Some(wait) = until_unused(volume, hint, cx)? {
         return Ok(Some(wait));
     }

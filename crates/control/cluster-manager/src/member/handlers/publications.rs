@@ -1,4 +1,4 @@
-//! Requests to publish a volume to one gateway, and to fence that gateway (rules P1 to P3).
+//! Requests to publish a volume to a gateway, and to fence that gateway (rules P1 to P3, T7).
 
 use super::lookup::{changed_volume, id_of, referred_to, until_certain, volume_in_use};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
@@ -7,8 +7,9 @@ use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
     PublishVolume, SetContent, WithdrawPublication, check_knows_encryption, check_knows_sources,
+    check_knows_turns,
 };
-use quoin_cluster::{Access, Content, RefusalKind, rules};
+use quoin_cluster::{Access, Content, Publication, RefusalKind, rules};
 use quoin_types::GatewayId;
 
 pub(crate) fn set_content(request: &v1::SetContentRequest, cx: &Context<'_>) -> Next<v1::Volume> {
@@ -26,16 +27,22 @@ pub(crate) fn publish(request: &v1::PublishVolumeRequest, cx: &mut Context<'_>) 
 fn plan_publication(request: &v1::PublishVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let (volume, gateway) =
         (referred_to(cx.state, request.volume.as_ref())?, GatewayId(request.gateway.clone()));
-    if volume.access.fencing().is_some() && cx.has_time_for(TIME_TO_ANSWER) {
+    let awaits_fence = if volume.settings.shared {
+        volume.access.is_fencing(&gateway)
+    } else {
+        volume.access.fencing().is_some()
+    };
+    if awaits_fence && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::Fenced));
     }
-    if volume.access.publication().is_none_or(|known| known.gateway != gateway) {
+    if volume.access.publication_of(&gateway).is_none() {
         if cx.live.gateway_presence(&gateway) == Presence::Unknown {
             return Ok(Step::Wait(Until::Decidable));
         }
         check_gateway(&gateway, cx)?;
         check_knows_sources(volume, &gateway, cx.live.knows_sources(&gateway))?;
         check_knows_encryption(volume, &gateway, cx.live.knows_encryption(&gateway))?;
+        check_knows_turns(volume, &gateway, cx.live.knows_turns(&gateway))?;
     }
     let may_stay = Some(&gateway).filter(|_| !request.read_only);
     match cx.live.in_use(volume, may_stay).filter(|_| volume.access == Access::Open) {
@@ -70,7 +77,7 @@ fn check_gateway(gateway: &GatewayId, cx: &Context<'_>) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Withdraws the publication, and waits for its end as long as the request's time allows.
+/// Withdraws publications, and waits for their end as long as the request's time allows.
 pub(crate) fn fence(request: &v1::FenceRequest, cx: &mut Context<'_>) -> Next<v1::FenceReply> {
     let done = Step::Answer(v1::FenceReply { done: true, detail: String::new() });
     if cx.trigger == Trigger::Arrived {
@@ -80,30 +87,50 @@ pub(crate) fn fence(request: &v1::FenceRequest, cx: &mut Context<'_>) -> Next<v1
         Err(refused) if refused.kind == RefusalKind::NotFound => return Ok(done),
         found => found?,
     };
-    let gateway = volume.access.publication().map(|known| &known.gateway);
-    let Some(gateway) = gateway.filter(|known| request.gateway.is_empty() || known.0 == request.gateway)
-    else {
-        return Ok(done);
-    };
-    if volume.access.fencing().is_some() {
-        cx.hurry = matches!(cx.trigger, Trigger::Applied(_));
-        return Ok(match cx.has_time_for(TIME_TO_ANSWER) {
-            true => Step::Wait(Until::Fenced),
-            false => {
-                Step::Answer(v1::FenceReply { done: false, detail: cx.view().fence_waits_for(volume).text })
-            }
+    let meant: Vec<&Publication> =
+        volume.access.publications().iter().filter(|known| is_meant(request, known)).collect();
+    let standing: Vec<&GatewayId> =
+        meant.iter().filter(|known| !known.is_withdrawn()).map(|known| &known.gateway).collect();
+    // Any that stand after the request's last command were made later.
+    let may_withdraw = matches!(cx.trigger, Trigger::Current | Trigger::Applied(Ok(_)))
+        && cx.state.answer_to(cx.request_id).is_none();
+    if may_withdraw && let Some(&gateway) = standing.first() {
+        if meant.len() > 1 && !request.all {
+            let message = format!("volume `{}` is published to {} gateways", volume.name, meant.len());
+            return Err(Refused::precondition("several_publications", message, "name the one to unpublish"));
+        }
+        if request.if_silent {
+            standing.iter().try_for_each(|gateway| check_silent(gateway, cx))?;
+        }
+        let command = WithdrawPublication { volume: volume.id, gateway: gateway.clone() };
+        return Ok(if standing.len() == 1 {
+            Step::propose(command)
+        } else {
+            Step::ProposeAlso(command.into())
         });
     }
-    // The publication that this request was about has ended, and this is the next one.
-    if cx.trigger != Trigger::Current {
+    if !meant.iter().any(|known| known.is_withdrawn()) {
         return Ok(done);
     }
-    if request.if_silent && cx.live.gateway_presence(gateway) != Presence::Unreachable {
-        return Err(Refused::precondition(
-            "gateway_not_silent",
-            format!("gateway {gateway} is not known to be silent"),
-            "",
-        ));
+    cx.hurry = matches!(cx.trigger, Trigger::Applied(_));
+    Ok(match cx.has_time_for(TIME_TO_ANSWER) {
+        true => Step::Wait(Until::Fenced),
+        false => Step::Answer(v1::FenceReply { done: false, detail: cx.view().fence_waits_for(volume).text }),
+    })
+}
+
+fn is_meant(request: &v1::FenceRequest, publication: &Publication) -> bool {
+    let name = &publication.gateway.0;
+    if request.gateway.is_empty() { *name != request.except } else { *name == request.gateway }
+}
+
+fn check_silent(gateway: &GatewayId, cx: &Context<'_>) -> Result<(), Refused> {
+    if cx.live.gateway_presence(gateway) == Presence::Unreachable {
+        return Ok(());
     }
-    Ok(Step::propose(WithdrawPublication { volume: volume.id, gateway: gateway.clone() }))
+    Err(Refused::precondition(
+        "gateway_not_silent",
+        format!("gateway {gateway} is not known to be silent"),
+        "",
+    ))
 }

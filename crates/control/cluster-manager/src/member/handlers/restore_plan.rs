@@ -93,6 +93,8 @@ fn with_recorded(
     // With the original's labels, a drill's volume would count as one of its policies, and hold up their groups.
     if !merged.labels.contains_key(rules::TEMPORARY_LABEL) {
         merged.labels = recorded.labels.into_iter().chain(merged.labels).collect();
+        // Nor could a drill open a shared volume, which is guarded.
+        merged.shared |= recorded.shared;
     }
     merged
 }

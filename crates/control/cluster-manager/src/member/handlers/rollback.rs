@@ -29,6 +29,9 @@ pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> 
 
 fn plan(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
     check_upgraded(cx)?;
+    for to in &request.to {
+        cx.caller.may_replace(owner_of(cx.state, to)?, "roll back")?;
+    }
     if request.backup.is_some() {
         return plan_restore(request, cx);
     }

@@ -72,6 +72,11 @@ pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &mut Context<'_>) ->
     }
 }
 
+pub(crate) fn check_sharing(_: &v1::CheckSharingRequest, cx: &Context<'_>) -> Next<v1::CheckSharingReply> {
+    cx.require(Feature::Sharing.since())?;
+    Ok(Step::Answer(v1::CheckSharingReply {}))
+}
+
 pub(super) fn settings_of(request: &v1::CreateVolumeRequest) -> Result<VolumeSettings, Refused> {
     let settings = request.settings().map_err(|_| Refused::invalid("a setting has an unknown value"))?;
     Ok(VolumeSettings { replicas: replicas_or_default(settings.replicas), ..settings })
@@ -123,6 +128,7 @@ pub(crate) fn limit(request: &v1::LimitVolumeRequest, cx: &Context<'_>) -> Next<
 pub(crate) fn rename(request: &v1::RenameVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let plan = |cx: &mut Context<'_>| {
         let volume = referred_to(cx.state, request.volume.as_ref())?;
+        cx.caller.may_replace(volume, "rename")?;
         if volume.name == request.name {
             return show(volume.id, cx).map(Step::Answer);
         }

@@ -1,0 +1,17 @@
+//! Shared volumes on which several machines work at once. That is correct, but slow.
+
+use super::{Problem, Rank};
+use crate::duties::TURNS_PER_MINUTE_MAX;
+use crate::excluded::first_few;
+use crate::view::View;
+
+/// One line for all of them.
+pub(super) fn find(view: &View<'_>) -> Option<Problem> {
+    let names = Some(view.contended_volumes()).filter(|names| !names.is_empty())?;
+    let text = format!(
+        "gateways take more than {TURNS_PER_MINUTE_MAX} turns a minute on {}, which is slow: \
+         use a shared volume from one machine at a time",
+        first_few(&names)
+    );
+    Some((Rank::Notable, text.into()))
+}
