@@ -2,8 +2,8 @@
 
 use quoin_api::v1::{
     Fill, Gateway, MachineState, Manager, ManagerRole, MoverRepository, MoverStatus, Node, NodeHealth,
-    NodeMode, Replica, ReplicaHealth, ReplicaReason, ReplicaRole, ReplicaState, SnapshotState, Volume,
-    VolumeState,
+    NodeMode, Publication, Replica, ReplicaHealth, ReplicaReason, ReplicaRole, ReplicaState, SnapshotState,
+    Volume, VolumeState,
 };
 use quoin_types::units::size::Size;
 
@@ -255,5 +255,45 @@ pub fn progress(fill: &Fill) -> String {
         (None, detail) => detail.to_owned(),
         (Some(done), "") => done,
         (Some(done), detail) => format!("{done}: {detail}"),
+    }
+}
+
+/// The gateways that a guarded volume is published to, and whose turn it is.
+pub fn publications(volume: &Volume) -> String {
+    let describe = |known: &Publication| {
+        let remarks = [
+            (known.read_only && !known.withdrawn, ", read-only"),
+            (known.withdrawn, ", which is being fenced"),
+            (volume.shared && volume.serving_gateway() == Some(known.gateway.as_str()), ", whose turn it is"),
+            (volume.successor == known.gateway, ", which is next"),
+        ];
+        let remarks: String =
+            remarks.iter().filter(|(applies, _)| *applies).map(|(_, words)| *words).collect();
+        format!("{}{remarks}", known.gateway)
+    };
+    let all: Vec<String> = volume.all_publications().iter().map(describe).collect();
+    if all.is_empty() { "no gateway, so none may open it".to_owned() } else { all.join("; ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_api::v1::Attachment;
+
+    #[test]
+    fn publications_say_whose_turn_it_is() {
+        let to = |gateway: &str, withdrawn| Publication {
+            gateway: gateway.to_owned(),
+            withdrawn,
+            ..Default::default()
+        };
+        let volume = Volume {
+            shared: true,
+            publications: vec![to("a", true), to("b", false), to("c", false)],
+            attachment: Some(Attachment { gateway: "b".to_owned(), ..Default::default() }),
+            successor: "c".to_owned(),
+            ..Default::default()
+        };
+        assert_eq!(publications(&volume), "a, which is being fenced; b, whose turn it is; c, which is next");
     }
 }

@@ -39,9 +39,10 @@ struct Registration {
 }
 
 impl Target {
-    /// `None` if the managers do not know iSCSI.
+    /// `None` if the managers do not know iSCSI, or the volume is not served that way.
     pub(crate) fn of(volume: &v1::Volume) -> Option<Self> {
-        let cluster = ClusterId::from_slice(&volume.cluster_id).filter(|_| !volume.retained)?;
+        let cluster =
+            ClusterId::from_slice(&volume.cluster_id).filter(|_| !volume.retained && !volume.shared)?;
         let identity = convert::identity(cluster, volume.naming.as_ref()?, VolumeId(volume.id), &volume.name);
         Some(Self {
             naa: hex::encode(&identity.naa()),

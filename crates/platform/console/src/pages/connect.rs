@@ -13,25 +13,28 @@ pub(super) fn section(volume: &Volume, summary: &VolumeSummary, gateways: &[Gate
         return Section::new("Connect", [Part::text(reason)]);
     }
     let published = volume.publication.as_ref().map(|publication| publication.gateway.as_str());
-    // Only one gateway at a time can have a volume.
-    let only = published.or(volume.serving_gateway());
+    // Only one gateway at a time can have a volume that is not shared.
+    let only = published.or(volume.serving_gateway()).filter(|_| !volume.shared);
     let usable = gateways.iter().filter(|gateway| {
-        states::gateway_state(gateway).0 == Mood::Good && only.is_none_or(|name| name == gateway.id)
+        states::gateway_state(gateway).0 == Mood::Good
+            && only.is_none_or(|name| name == gateway.id)
+            && (!volume.shared || volume.is_published_to(&gateway.id))
     });
     let place = format!("as root, on the machine of {}", only.unwrap_or("a gateway"));
     let directory = format!("/mnt/{}", volume.name.replace(['/', ':'], "-"));
     let command = |words: &[&str]| Cell::code(shlex::try_join(words.iter().copied()).unwrap_or_default());
-    let mut ways = vec![
-        ("Filesystem", command(&["quoin", "mount", &volume.name, &directory]).note(&place)),
-        ("Linux disk", command(&["quoin", "attach", &volume.name]).note(place)),
-    ];
+    let mut ways = Vec::new();
+    if !volume.shared {
+        ways.push(("Filesystem", command(&["quoin", "mount", &volume.name, &directory]).note(&place)));
+    }
+    ways.push(("Linux disk", command(&["quoin", "attach", &volume.name]).note(place)));
     let mut portals = Vec::new();
     for gateway in usable.take(NAMED_MAX) {
         let addresses = gateway.nbd_address.split(", ").take(NAMED_MAX);
         ways.extend(addresses.filter_map(|address| Some(("NBD", nbd(&volume.name, gateway, address)?))));
         portals.extend(gateway.iscsi_addresses.iter().map(String::as_str));
     }
-    if let Some(naming) = volume.naming.as_ref().filter(|_| !portals.is_empty()) {
+    if let Some(naming) = volume.naming.as_ref().filter(|_| !portals.is_empty() && !volume.shared) {
         let target = quoin_iscsi::target_name(&naming.target_prefix, volume.id, &volume.name);
         ways.push(("iSCSI", Cell::code(target).note(format!("LUN 0 at {}", portals.join(", ")))));
     }
@@ -55,7 +58,7 @@ fn obstacle(volume: &Volume, summary: &VolumeSummary) -> Option<String> {
             summary.claim
         )
     } else if volume.guarded && volume.publication.is_none() {
-        format!("This volume is guarded. `quoin volume publish {name} GATEWAY` lets one gateway open it.")
+        format!("This volume is guarded. `quoin volume publish {name} GATEWAY` lets a gateway open it.")
     } else {
         return None;
     })

@@ -151,6 +151,7 @@ fn facts(visit: &Visit<'_>, volume: &Volume, policies: Option<Cell>) -> Section 
         ("State", Cell::new(activity).note(volume.fill.as_ref().map(states::progress).unwrap_or_default()))
     }));
     facts.extend((!volume.source_name.is_empty()).then(|| ("Cloned from", Cell::new(&volume.source_name))));
+    facts.extend(volume.shared.then(|| ("Shared by", Cell::new(states::publications(volume)))));
     facts.extend(policies.map(|names| ("Policies", names)));
     facts.push(("Limits", Cell::new(volume.io_limits())));
     facts.push(("A write is durable", Cell::new(durability)));

@@ -43,6 +43,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(15);
     group = ArgGroup::new("for_new").multiple(true).args(["size", "encrypt", "power_cut"]).args(SettingFlags::IDS).conflicts_with("verify"),
     mut_arg("iops", |flag| flag.help("The most requests per second of the load, at least 100; 0 for no limit [default: 1000]")),
     mut_arg("guarded", |flag| flag.hide(true)),
+    mut_arg("shared", |flag| flag.hide(true)),
 )]
 pub(crate) struct DrillArgs {
     /// Also cause faults, one at a time: with a program such as quoin-faults-ssh, by hand (`ask`), or in ./quoin-dev (`dev`)
@@ -143,6 +144,9 @@ pub(super) async fn run(mut args: DrillArgs) -> Result<(), Failure> {
     let iops = args.volume.limits.iops.take().unwrap_or(IOPS_DEFAULT);
     if (1..IOPS_MIN).contains(&iops) {
         return Err(Failure::bad_usage(format!("--iops must be at least {IOPS_MIN}, or 0 for no limit")));
+    }
+    if args.volume.shared {
+        return Err(Failure::bad_usage("a drill's volume cannot be shared").hint("leave out --shared"));
     }
     if args.volume.guarded {
         return Err(Failure::bad_usage("a drill's volume cannot be guarded").hint("leave out --guarded"));

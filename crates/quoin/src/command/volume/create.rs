@@ -68,11 +68,14 @@ pub(crate) struct SettingFlags {
     /// Keep gateways from opening it until `quoin volume publish` names one
     #[arg(long)]
     pub(crate) guarded: bool,
+    /// Let it be published to several gateways, which take turns, so that virtual machines can migrate. Implies --guarded
+    #[arg(long)]
+    pub(crate) shared: bool,
 }
 
 impl SettingFlags {
     /// For commands that do not always create a volume. Clap makes no group of flags that flatten others.
-    pub(crate) const IDS: [&str; 10] = [
+    pub(crate) const IDS: [&str; 11] = [
         "copies",
         "min_copies",
         "durability",
@@ -83,6 +86,7 @@ impl SettingFlags {
         "bandwidth",
         "burst",
         "guarded",
+        "shared",
     ];
 
     pub(crate) async fn request(
@@ -94,6 +98,10 @@ impl SettingFlags {
     ) -> Result<CreateVolumeRequest, Failure> {
         let size = size.map(whole_blocks).transpose()?;
         let placement = v1::Placement { on: labels::parse(&self.on)?, local: self.local };
+        if self.shared {
+            // An older manager would create a volume that is not shared.
+            client.ask(Cluster::check_sharing, v1::CheckSharingRequest {}).await?;
+        }
         Ok(CreateVolumeRequest {
             name: name.to_owned(),
             size_bytes: size.map_or(0, |size| size.0),
@@ -105,6 +113,7 @@ impl SettingFlags {
             labels: labels::parse(&self.label)?,
             limits: self.limits.for_new_volume(client).await?,
             guarded: self.guarded,
+            shared: self.shared,
             encrypt: encrypt.map(KeyName::to_string).unwrap_or_default(),
             wrapped_key: Vec::new(),
         })
@@ -133,7 +142,8 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     let filling = if volume.fill.is_some() { "; it is being flattened in the background" } else { "" };
     let encrypted =
         volume.key().map(|key| format!(", encrypted with key {}", key.name())).unwrap_or_default();
-    let text = format!("created {}{from}: {size}, {copies}{encrypted}{filling}\n", volume.name);
+    let shared = if volume.shared { ", shared" } else { "" };
+    let text = format!("created {}{from}: {size}, {copies}{shared}{encrypted}{filling}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 

@@ -64,7 +64,7 @@ pub(crate) enum Command {
     Limit(limit::LimitArgs),
     /// Change the key that an encrypted volume needs, even while it is in use; no data is rewritten
     Rewrap(rewrap::RewrapArgs),
-    /// Let only one gateway open a volume
+    /// Let only one gateway open a volume, or one more if it is shared
     Publish(publish::PublishArgs),
     /// Revoke a gateway's access to a published volume, even if it does not answer; its clients get errors
     Unpublish(publish::UnpublishArgs),

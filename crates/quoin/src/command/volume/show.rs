@@ -42,7 +42,8 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     fields.extend(encryption(&volume).map(|words| ("encrypted", words)));
     fields.extend(lineage::fields(&volume));
     fields.extend(limits(&volume).map(|words| ("limits", words)));
-    fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
+    fields.extend(volume.shared.then(|| ("shared", "yes: its gateways take turns".to_owned())));
+    fields.extend(volume.guarded.then(|| ("published to", words::publications(&volume))));
     fields.extend(target.iter().flat_map(iscsi::Target::fields));
     fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));
     let salvaged = volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms));
@@ -99,13 +100,4 @@ fn limits(volume: &Volume) -> Option<String> {
         }
         _ => limits.to_string(),
     })
-}
-
-fn publication(volume: &Volume) -> String {
-    match &volume.publication {
-        None => "no gateway, so none may open it".to_owned(),
-        Some(known) if known.withdrawn => format!("{}, which is being fenced", known.gateway),
-        Some(known) if known.read_only => format!("{}, read-only", known.gateway),
-        Some(known) => known.gateway.clone(),
-    }
 }

@@ -28,7 +28,9 @@ pub(crate) struct Volume {
     salvaged: Option<String>,
     csi_handle: Option<String>,
     guarded: bool,
+    shared: bool,
     publication: Option<Publication>,
+    publications: Vec<Publication>,
     iscsi: Option<iscsi::Target>,
     state: &'static str,
     epoch: u64,
@@ -113,6 +115,12 @@ struct Publication {
     gateway: String,
     read_only: bool,
     withdrawn: bool,
+}
+
+impl From<&v1::Publication> for Publication {
+    fn from(known: &v1::Publication) -> Self {
+        Self { gateway: known.gateway.clone(), read_only: known.read_only, withdrawn: known.withdrawn }
+    }
 }
 
 /// A snapshot, as in `snapshot list`.
@@ -253,13 +261,9 @@ impl From<&v1::Volume> for Volume {
             csi_handle: (!volume.cluster_id.is_empty())
                 .then(|| VolumeHandle::from(volume.reference()).to_string()),
             guarded: volume.guarded,
-            publication: volume.publication.clone().map(
-                |v1::Publication { gateway, read_only, withdrawn, .. }| Publication {
-                    gateway,
-                    read_only,
-                    withdrawn,
-                },
-            ),
+            shared: volume.shared,
+            publication: volume.publication.as_ref().map(Publication::from),
+            publications: volume.all_publications().iter().map(Publication::from).collect(),
             iscsi: iscsi::Target::of(volume),
             state: words::volume_state(volume.state()),
             epoch: volume.epoch,
