@@ -96,7 +96,7 @@ async fn nothing_to_fence(client: &Client, volume: &Volume, named: Option<&str>)
         return Ok(Report::new(format!("{name} is not published\n"), json::Volume::from(volume)));
     };
     let others = gateways(volume).join(", ");
-    let known = client.ask(Cluster::list_gateways, ListGatewaysRequest::default()).await?.gateways;
+    let known = client.ask(Cluster::list_gateways, ListGatewaysRequest { with_absent: true }).await?.gateways;
     if known.iter().all(|one| one.id != gateway) {
         return Err(Failure::not_found(format!("there is no gateway {}", gateway.escape_debug()))
             .hint(format!("volume {name} is published to {others}")));
