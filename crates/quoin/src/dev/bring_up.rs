@@ -1,7 +1,7 @@
 //! Brings a dev cluster up, step by step: from started processes to a volume that clients can use.
 
 use super::layout::Layout;
-use super::member::Role;
+use super::member::{Member, Role};
 use super::probe;
 use super::say::Say;
 use super::secure;
@@ -55,14 +55,18 @@ impl BringUp {
         self.wait("the storage nodes", async || self.nodes().await).await?;
         let nodes = self.state.of(Role::StorageNode).count();
         self.say.progress(&format!("storage nodes: {nodes} online"));
-        self.wait("the gateway's identity", async || self.invite_gateway().await).await?;
-        let gateway = self.state.gateway();
-        self.wait("the gateway", async || probe::http(gateway.admin, "/readyz").await).await?;
-        self.say.progress("gateway: ready");
+        for gateway in self.state.of(Role::Gateway) {
+            self.wait("the gateway's identity", async || self.invite_gateway(gateway.member()).await).await?;
+            self.wait("the gateway", async || probe::http(gateway.admin, "/readyz").await).await?;
+            match gateway.n {
+                1 => self.say.progress("gateway: ready"),
+                _ => self.say.progress(&format!("{}: ready at nbd://{}", gateway.name, gateway.listen)),
+            }
+        }
         let volume = self.wait("the volume", async || self.volume().await).await?;
         self.announce_volume(&volume);
         let name = &self.state.volume;
-        let export = async || probe::nbd(reachable(gateway.listen), name).await;
+        let export = async || probe::nbd(reachable(self.state.gateway().listen), name).await;
         self.wait("the volume's NBD export", export).await?;
         self.wait("a majority of the volume's copies", async || self.available().await).await?;
         for mover in self.state.of(Role::Mover) {
@@ -128,8 +132,8 @@ impl BringUp {
         Ok(())
     }
 
-    async fn invite_gateway(&self) -> Result<(), String> {
-        secure::invite_gateway(&self.client, &self.layout, &self.state)
+    async fn invite_gateway(&self, gateway: Member) -> Result<(), String> {
+        secure::invite_gateway(&self.client, &self.layout, &self.state, gateway)
             .await
             .map_err(|failure| failure.message)
     }

@@ -97,12 +97,17 @@ fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
         Role::Gateway => {
             set("name", member.name.clone());
             set("keys_dir", layout.keys().display().to_string());
-            if let Some((file, advertise)) = state.portal.access_file(layout).zip(state.portal.advertise()) {
+            let serves_iscsi = member.n == 1;
+            if serves_iscsi
+                && let Some((file, advertise)) =
+                    state.portal.access_file(layout).zip(state.portal.advertise())
+            {
                 set("iscsi_access_file", file.display().to_string());
                 set("iscsi_advertise", advertise);
             }
-            let portal = state.portal.listen.map(|address| format!("iscsi://{address}"));
-            let socket = layout.nbd_socket().map(|path| format!("unix://{}", path.display()));
+            let portal =
+                state.portal.listen.filter(|_| serves_iscsi).map(|address| format!("iscsi://{address}"));
+            let socket = layout.nbd_socket(member.n).map(|path| format!("unix://{}", path.display()));
             let listen = std::iter::once(format!("tcp://{}", member.listen)).chain(socket).chain(portal);
             table.insert("listen".to_owned(), strings(listen));
             table.insert("managers".to_owned(), strings(state.manager_addresses().into_iter()));

@@ -72,9 +72,10 @@ impl Layout {
         self.dir.join("run/dev.lock")
     }
 
-    /// The gateway's Unix socket; `None` if the directory's path is too long for one.
-    pub(crate) fn nbd_socket(&self) -> Option<PathBuf> {
-        let path = self.dir.join("run/nbd.sock");
+    /// The Unix socket of gateway `n`; `None` if the directory's path is too long for one.
+    pub(crate) fn nbd_socket(&self, n: u32) -> Option<PathBuf> {
+        let name = if n == 1 { "nbd.sock".to_owned() } else { format!("nbd-{n}.sock") };
+        let path = self.run_dir().join(name);
         let address: Result<ListenAddress, _> = format!("unix://{}", path.display()).parse();
         // Lists of options are split at commas.
         (address.is_ok() && !path.as_os_str().as_encoded_bytes().contains(&b',')).then_some(path)

@@ -71,6 +71,9 @@ struct RunArgs {
     /// How many cluster managers [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=7))]
     managers: Option<u32>,
+    /// How many gateways; --nbd and --iscsi apply to the first [default: 1]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=16))]
+    gateways: Option<u32>,
     /// Where NBD is served; port 0 chooses a free one [default: 127.0.0.1:10809]
     #[arg(long, value_name = "IP:PORT")]
     nbd: Option<SocketAddr>,
@@ -229,8 +232,12 @@ fn announce_start(layout: &Layout, state: &State, say: Say) {
     let managers =
         words::count(state.of(Role::ClusterManager).count(), "cluster manager", "cluster managers");
     let nodes = words::count(state.of(Role::StorageNode).count(), "storage node", "storage nodes");
+    let gateways = match state.of(Role::Gateway).count() {
+        1 => "a gateway".to_owned(),
+        count => format!("{count} gateways"),
+    };
     say.progress(&format!(
-        "starting {managers}, {nodes}, a gateway and a mover in {}",
+        "starting {managers}, {nodes}, {gateways} and a mover in {}",
         layout.dir().display()
     ));
 }
@@ -258,7 +265,7 @@ impl Supervisor {
         let victim = self.state.of(Role::StorageNode).last().map_or(1, |node| node.n);
         let writes = (volume.size_bytes / 65536).clamp(1, 16384);
         let fill = format!("qemu-img bench -w -f raw -t none -s 65536 -d 16 -c {writes} {uri}");
-        let unix_uri = self.layout.nbd_socket().map(|socket| unix_uri(&self.state.volume, &socket));
+        let unix_uri = self.layout.nbd_socket(1).map(|socket| unix_uri(&self.state.volume, &socket));
         let iscsi_uri = self.state.portal.uri(volume);
         let mut commands = vec![
             ("fill it", fill),

@@ -35,6 +35,11 @@ pub(crate) fn plan(args: &RunArgs, former: Option<&State>) -> Result<State, Fail
         members.push((member, listen));
     }
     members.push((Member::new(Role::Gateway, 1), listen));
+    for n in 2..=gateways(args, former)? {
+        let member = Member::new(Role::Gateway, n);
+        let listen = kept(former.and_then(|state| state.find(member)).map(|state| state.listen), &mut ports)?;
+        members.push((member, listen));
+    }
     let mover = Member::new(Role::Mover, 1);
     members.push((
         mover,
@@ -100,6 +105,17 @@ fn nodes(args: &RunArgs, former: Option<&State>) -> Result<u32, Failure> {
         ))
         .hint(format!("leave --nodes out, or give {had} or more, or start afresh with --reset"))),
         nodes => Ok(nodes.unwrap_or(had)),
+    }
+}
+
+fn gateways(args: &RunArgs, former: Option<&State>) -> Result<u32, Failure> {
+    let had = former.map_or(1, |state| count(state, Role::Gateway));
+    match args.gateways {
+        Some(gateways) if gateways < had => Err(Failure::bad_usage(format!(
+            "option `gateways` = {gateways}: the cluster has {had} gateways, and volumes may be published to them"
+        ))
+        .hint(format!("leave --gateways out, or give {had} or more, or start afresh with --reset"))),
+        gateways => Ok(gateways.unwrap_or(had)),
     }
 }
 
@@ -193,6 +209,13 @@ mod tests {
         assert!(plan(&with(None, Some(1), None), Some(&first)).is_err());
         assert!(plan(&with(None, Some(3), Some(Durability::Flush)), Some(&first)).is_ok());
         assert!(plan(&with(None, None, Some(Durability::WriteThrough)), Some(&first)).is_err());
+    }
+
+    #[test]
+    fn further_gateways_are_kept() {
+        let first = plan(&RunArgs { gateways: Some(3), ..args() }, None).unwrap();
+        assert_eq!(count(&plan(&args(), Some(&first)).unwrap(), Role::Gateway), 3);
+        assert!(plan(&RunArgs { gateways: Some(2), ..args() }, Some(&first)).is_err());
     }
 
     #[test]

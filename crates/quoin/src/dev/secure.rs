@@ -46,35 +46,40 @@ pub(super) fn client(layout: &Layout, state: &State) -> Result<Client, Failure> 
     Client::new(&ClientArgs { manager, identity, output: Output::Table })
 }
 
-/// Gives the gateway a token if it is revoked, as after `quoin gateway forget`. The cluster has no other.
-pub(super) async fn invite_gateway(client: &Client, layout: &Layout, state: &State) -> Result<(), Failure> {
+/// Gives a gateway a token if it is revoked, as after `quoin gateway forget`.
+pub(super) async fn invite_gateway(
+    client: &Client,
+    layout: &Layout,
+    state: &State,
+    gateway: Member,
+) -> Result<(), Failure> {
     if !state.secure {
         return Ok(());
     }
-    let gateway = state.gateway();
-    let principal = Principal::new(identity::Role::Gateway, &gateway.name).to_string();
+    let name = gateway.name();
+    let principal = Principal::new(identity::Role::Gateway, &name).to_string();
     let listed = client.ask(Cluster::list_identities, ListIdentitiesRequest {}).await?;
     let was_revoked = listed.trust.is_some_and(|trust| trust.revoked.contains_key(&principal));
     if was_revoked && listed.members.iter().all(|member| member.principal != principal) {
         let terms = CreateTokenRequest {
             roles: vec![identity::Role::Gateway.to_string()],
-            name: gateway.name.clone(),
+            name,
             uses: 1,
             lifetime_ms: TOKEN_LIFETIME_MS,
             ..Default::default()
         };
         let (token, _) = token::issue(client, terms).await?;
-        write_private(&layout.join_token(gateway.member()), token.to_text().as_bytes(), true)?;
+        write_private(&layout.join_token(gateway), token.to_text().as_bytes(), true)?;
     }
     Ok(())
 }
 
-/// Does that if `process`, which has just been started, is the gateway.
+/// Does that if `process`, which has just been started, is a gateway.
 pub(super) async fn invite_started(layout: &Layout, process: &str) -> Result<(), Failure> {
-    let is_gateway = |state: &State| process.parse::<Member>().ok() == Some(state.gateway().member());
-    let Some(state) = State::load(layout.dir())?.filter(is_gateway) else { return Ok(()) };
+    let Ok(gateway @ Member { role: Role::Gateway, .. }) = process.parse::<Member>() else { return Ok(()) };
+    let Some(state) = State::load(layout.dir())? else { return Ok(()) };
     let client = client(layout, &state)?;
     // A process can also be started while the managers are down. If it stays revoked, `quoin status` says so.
-    let _ = tokio::time::timeout(INVITE_WITHIN, invite_gateway(&client, layout, &state)).await;
+    let _ = tokio::time::timeout(INVITE_WITHIN, invite_gateway(&client, layout, &state, gateway)).await;
     Ok(())
 }

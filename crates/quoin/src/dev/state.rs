@@ -97,7 +97,7 @@ impl State {
         if state.format != FORMAT {
             return Err(damaged(format!("it has format {}, this quoin needs {FORMAT}", state.format)));
         }
-        if state.of(Role::Gateway).count() != 1 || state.managers.is_empty() {
+        if state.of(Role::Gateway).next().is_none() || state.managers.is_empty() {
             return Err(damaged("it names no gateway or no manager".to_owned()));
         }
         Ok(Some(state))
@@ -125,7 +125,7 @@ impl State {
         self.members.iter().filter(move |member| member.role == role)
     }
 
-    /// The gateway. A state without one is not loaded.
+    /// The first gateway. A state without one is not loaded.
     pub(crate) fn gateway(&self) -> &MemberState {
         self.of(Role::Gateway).next().expect("a dev cluster has a gateway")
     }

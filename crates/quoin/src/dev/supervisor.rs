@@ -65,9 +65,9 @@ pub(crate) struct Supervisor {
     respawn: RespawnRoles,
     pub(super) say: Say,
     pub(super) slots: BTreeMap<Member, Slot>,
-    /// The gateway's listening sockets. They stay open while the gateway is started again, so that its clients wait and
+    /// Each gateway's listening sockets. They stay open while the gateway is started again, so that its clients wait and
     /// are not refused.
-    listeners: Vec<OwnedFd>,
+    listeners: BTreeMap<Member, Vec<OwnedFd>>,
     events: mpsc::UnboundedSender<Event>,
     is_up: bool,
 }
@@ -81,7 +81,7 @@ impl Supervisor {
         events: mpsc::UnboundedSender<Event>,
     ) -> Self {
         let slots = state.members.iter().map(|member| (member.member(), Slot::default())).collect();
-        Self { layout, state, respawn, say, slots, listeners: Vec::new(), events, is_up: false }
+        Self { layout, state, respawn, say, slots, listeners: BTreeMap::new(), events, is_up: false }
     }
 
     /// Starts every process.
@@ -137,14 +137,17 @@ impl Supervisor {
             // The supervisor may have ended.
             let _ = events.send(Event::Exited { member, run, status });
         };
-        if member.role == Role::Gateway && self.listeners.is_empty() {
-            self.listeners = listeners::open(
-                self.state.gateway().listen,
-                self.layout.nbd_socket().as_deref(),
-                self.state.portal.listen,
+        let listeners = self.listeners.entry(member).or_default();
+        if member.role == Role::Gateway
+            && listeners.is_empty()
+            && let Some(gateway) = self.state.find(member)
+        {
+            *listeners = listeners::open(
+                gateway.listen,
+                self.layout.nbd_socket(member.n).as_deref(),
+                self.state.portal.listen.filter(|_| member.n == 1),
             )?;
         }
-        let listeners = if member.role == Role::Gateway { &self.listeners[..] } else { &[] };
         let process = Process::spawn(&self.layout, member, listeners, on_exit)
             .map_err(|error| Failure::io(format_args!("start {member}"), &error))?;
         let pid = process.pid;
@@ -182,7 +185,7 @@ impl Supervisor {
             return Ok(());
         }
         if member.role == Role::Gateway && (is_stopped || !self.respawn.contains(Role::Gateway)) {
-            self.listeners.clear();
+            self.listeners.remove(&member);
         }
         if is_stopped {
             self.say.progress(&format!("{member} was stopped; `quoin dev start {member}` starts it again"));
