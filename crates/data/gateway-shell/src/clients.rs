@@ -12,8 +12,8 @@ use quoin_os::clock;
 use quoin_replication::writer::Failure;
 use quoin_service::busy_poll::Load;
 use quoin_transport::Outbox;
-use quoin_types::VolumeId;
 use quoin_types::collections::HashMap;
+use quoin_types::{Moment, VolumeId};
 use std::cell::RefCell;
 use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +32,7 @@ pub(super) struct Link {
     pub(super) connection: Connection,
     pub(super) pace: Pace,
     pub(super) front_end: Rc<dyn FrontEnd>,
+    pub(super) socket: Rc<ClientSocket>,
     pub(super) outbox: Outbox<ClientSocket>,
     pub(super) account: Account,
     /// Cancelled when the client must be disconnected.
@@ -151,6 +152,15 @@ impl Clients {
         ids.into_iter().filter_map(|id| links.get(id)).for_each(|link| link.flush());
     }
 
+    pub(super) fn turn_ready(&self, core: &mut Core, volume: VolumeId, now: Moment) {
+        disconnect(&self.links.borrow_mut().on_turn_ready(
+            core,
+            volume,
+            |link| link.socket.has_hung_up(),
+            now,
+        ));
+    }
+
     pub(super) fn resized(&self, volume: VolumeId) {
         disconnect(&self.links.borrow_mut().on_resized(volume));
     }
@@ -176,7 +186,7 @@ mod tests {
     use quoin_gateway::connections::Terms;
     use quoin_gateway::core::SnapshotRef;
     use quoin_transport::Stream;
-    use quoin_types::{Moment, SnapshotId};
+    use quoin_types::SnapshotId;
     use tokio::net::UnixStream;
 
     struct Silent;
@@ -193,11 +203,13 @@ mod tests {
         socket.writable().await.unwrap();
         let accounts = accounts(1000, 1000);
         let of = SnapshotRef { volume: VolumeId(1), snapshot: SnapshotId(1) };
+        let socket = Rc::new(ClientSocket::from(Stream::from(socket)));
         let link = Link {
             connection: Connection::to_snapshot(of, Terms::default()),
             pace: Pace::Socket,
             front_end: Rc::new(Silent),
-            outbox: Outbox::new(Rc::new(ClientSocket::from(Stream::from(socket)))),
+            outbox: Outbox::new(socket.clone()),
+            socket,
             account: accounts.open(),
             closed: CancellationToken::new(),
         };

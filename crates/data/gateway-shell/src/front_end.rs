@@ -75,7 +75,6 @@ pub(super) struct Client {
     shell: Rc<Shell>,
     id: ClientId,
     link: Rc<Link>,
-    socket: Rc<ClientSocket>,
     /// Requests that wait because there was no room for them.
     postponed: RefCell<VecDeque<(Tag, ClientOperation)>>,
     /// Whether the volume or snapshot that it has open is encrypted.
@@ -152,19 +151,13 @@ impl Client {
             pace: caller.pace,
             front_end: caller.front_end,
             outbox: Outbox::new(caller.socket.clone()),
+            socket: caller.socket,
             account: shell.accounts.open(),
             closed: CancellationToken::new(),
         });
         let id = shell.clients.add(link.clone());
         shell.may_have_news.notify_one();
-        Self {
-            shell: shell.clone(),
-            id,
-            link,
-            socket: caller.socket,
-            postponed: RefCell::default(),
-            is_encrypted,
-        }
+        Self { shell: shell.clone(), id, link, postponed: RefCell::default(), is_encrypted }
     }
 
     /// Lets `take` submit requests, as one batch, and sends what has been queued for the client.
@@ -283,7 +276,8 @@ impl Client {
     /// Memory for the data of a large write, where storage nodes on this machine can read it, unless the volume is
     /// encrypted (rule K1).
     pub(super) fn landing(&self, bytes: usize) -> Option<Chunk> {
-        let may_land = (LARGE_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&bytes) && !self.socket.is_encrypted();
+        let may_land =
+            (LARGE_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&bytes) && !self.link.socket.is_encrypted();
         match (may_land, self.is_encrypted) {
             (false, _) => None,
             (true, true) => Some(self.shell.private_memory.take(bytes)),
@@ -345,7 +339,7 @@ impl Client {
         while account.is_busy() {
             tokio::select! {
                 () = account.next_answer() => {}
-                () = self.socket.hung_up() => return Ok(()),
+                () = self.link.socket.hung_up() => return Ok(()),
             }
         }
         self.send_last().await

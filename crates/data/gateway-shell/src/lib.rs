@@ -26,6 +26,7 @@ mod socket;
 mod stage_metrics;
 mod tickets;
 mod tls;
+mod turns;
 mod unsent;
 mod volumes;
 
@@ -53,7 +54,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
@@ -175,6 +176,7 @@ async fn run_local(
     // One volume gets half of this at most, and must be able to reach its own limit.
     let in_flight_bytes_max =
         config.limits.clients_memory_bytes_max.max(config.in_flight_bytes_max.saturating_mul(2));
+    let (wants_turn, wanted_turns) = mpsc::unbounded_channel();
     let shared = Shared {
         budget: Budget::new(config.retained_total_bytes_max, in_flight_bytes_max),
         senders: Senders::new(config.threads_max),
@@ -187,6 +189,7 @@ async fn run_local(
         lent_memory: Arc::default(),
         private_memory: Arc::default(),
         has_news: Arc::default(),
+        wants_turn,
         instance_lock: Arc::new(instance_lock),
     };
     let shell = Shell::start(shared.clone(), Shard::FIRST, busy_poll, access.rules());
@@ -211,6 +214,7 @@ async fn run_local(
         failed = &mut admin => return Err(admin_failed(failed)),
     }
     let heartbeats = manager::spawn(&gateway);
+    tokio::task::spawn_local(turns::ask(gateway.clone(), wanted_turns));
     tokio::task::spawn_local(iscsi::watch_rules(gateway.clone()));
     tokio::task::spawn_local(nbd::watch_rules(gateway.clone()));
     let clients = tokio::task::spawn_local(listener::accept(gateway.clone(), listeners));

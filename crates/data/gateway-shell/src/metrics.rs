@@ -70,6 +70,7 @@ pub(super) struct Figures {
     clients: usize,
     snapshot_clients: usize,
     client_memory_bytes: usize,
+    awaiting_turn: usize,
 }
 
 impl Figures {
@@ -94,6 +95,7 @@ impl Figures {
             clients: shell.clients.len(),
             snapshot_clients: shell.clients.of_snapshots(),
             client_memory_bytes: shell.accounts.held(),
+            awaiting_turn: core.requests_awaiting_turn(),
         }
     }
 }
@@ -104,6 +106,8 @@ pub(super) struct Metrics {
     pub(super) nbd_refusals: Counter,
     pub(super) nbd_reloads: Counter,
     pub(super) nbd_reloads_failed: Counter,
+    pub(super) turns: Counter,
+    awaiting_turn: Gauge,
     registry: Arc<Registry>,
     read_seconds: Histogram,
     write_seconds: Histogram,
@@ -175,6 +179,7 @@ impl Metrics {
         let nbd_reloads = counter("nbd_access_reloads", "Times that a changed NBD access file was loaded");
         let nbd_reloads_failed =
             counter("nbd_access_reloads_failed", "Times that a changed NBD access file was unusable");
+        let turns = counter("turns", "Turns on shared volumes");
         let mut gauge = |name: &str, help: &str| {
             let gauge = Gauge::default();
             registry.register(name, help, gauge.clone());
@@ -184,6 +189,8 @@ impl Metrics {
             "client_memory_bytes",
             "Bytes held for clients: incomplete requests, and answers that are in flight or not fetched",
         );
+        let awaiting_turn =
+            gauge("requests_awaiting_turn", "Requests that wait for a turn on a shared volume");
         let threads = gauge("threads", "Threads that serve volumes");
         let clients = gauge("clients", "Client connections");
         let snapshot_clients = gauge("snapshot_clients", "Client connections that read snapshots");
@@ -204,6 +211,8 @@ impl Metrics {
             iscsi: super::iscsi::Metrics::new(&mut registry),
             registry: Arc::new(registry),
             threads,
+            turns,
+            awaiting_turn,
             nbd_refusals,
             nbd_reloads,
             nbd_reloads_failed,
@@ -300,6 +309,7 @@ impl Metrics {
         for (volume, time) in shards.iter().flat_map(|shard| &shard.held_back) {
             self.held_back.get_or_create(&OfVolume { volume: volume.clone() }).inc_by(time.as_secs_f64());
         }
+        self.awaiting_turn.set(total(|shard| shard.awaiting_turn));
         self.clients.set(total(|shard| shard.clients));
         self.snapshot_clients.set(total(|shard| shard.snapshot_clients));
         self.client_memory.set(total(|shard| shard.client_memory_bytes));

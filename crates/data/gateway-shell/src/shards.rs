@@ -15,7 +15,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::{future, io, thread};
 use tokio::runtime::Builder;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 
 type Message = Box<dyn FnOnce(&Rc<Shell>) + Send>;
@@ -27,6 +27,7 @@ pub(super) struct Shards {
     others: RefCell<Vec<mpsc::UnboundedSender<Message>>>,
     shared: Shared,
     router: RefCell<Router>,
+    view_came: Notify,
     /// Each client that has been handed over holds a reference.
     clients: Rc<()>,
 }
@@ -35,7 +36,14 @@ impl Shards {
     pub(super) fn new(first: Rc<Shell>, shared: Shared) -> Self {
         shared.metrics.threads.set(1);
         let router = RefCell::new(Router::new(shared.config.threads_max));
-        Self { first, others: RefCell::default(), shared, router, clients: Rc::default() }
+        Self {
+            first,
+            others: RefCell::default(),
+            shared,
+            router,
+            view_came: Notify::new(),
+            clients: Rc::default(),
+        }
     }
 
     /// The shards that run, beginning with the first.
@@ -117,6 +125,18 @@ impl Shards {
     pub(super) fn on_view(&self, next: v1::GatewayView) {
         self.router.borrow_mut().on_view(next);
         self.all().for_each(|shard| self.show_view(shard));
+        self.view_came.notify_waiters();
+    }
+
+    /// Waits until it is time to ask for a turn again.
+    pub(super) async fn await_news(&self, queued: &v1::Queued) {
+        let has_news = || self.router.borrow().has_news_for(queued);
+        let news = async {
+            while !has_news() {
+                self.view_came.notified().await;
+            }
+        };
+        let _ = tokio::time::timeout(v1::Queued::ASK_EVERY, news).await;
     }
 
     fn show_view(&self, shard: Shard) {

@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::freezers::Freezers;
 use crate::metrics::Metrics;
 use crate::unsent::{self, Unsent};
-use crate::{account, iscsi, keys, manager, node, snapshots};
+use crate::{account, iscsi, keys, manager, node, snapshots, turns};
 use quoin_disk::LockedFile;
 use quoin_gateway::access::Rules;
 use quoin_gateway::control::{Control, Profile};
@@ -25,7 +25,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 /// What all shards have in common.
@@ -42,6 +42,7 @@ pub(super) struct Shared {
     pub(super) lent_memory: Arc<Landing>,
     pub(super) private_memory: Arc<Landing>,
     pub(super) has_news: Arc<manager::News>,
+    pub(super) wants_turn: mpsc::UnboundedSender<VolumeId>,
     pub(super) instance_lock: Arc<LockedFile>,
 }
 
@@ -81,6 +82,8 @@ pub(super) struct Shell {
     /// Notified when the managers must hear the news without any delay.
     pub(super) has_urgent_news: Notify,
     pub(super) shard_has_news: Arc<manager::News>,
+    /// To the first shard. The core has one attempt at a time for each volume.
+    wants_turn: mpsc::UnboundedSender<VolumeId>,
     pub(super) shutdown: CancellationToken,
     pub(super) stopping: CancellationToken,
 }
@@ -144,6 +147,7 @@ impl Shell {
             may_have_news: Notify::new(),
             has_urgent_news: Notify::new(),
             shard_has_news: shared.has_news,
+            wants_turn: shared.wants_turn,
             shutdown: CancellationToken::new(),
             stopping: CancellationToken::new(),
             config,
@@ -227,6 +231,12 @@ impl Shell {
                     self.clients.lossy(id);
                 }
                 Output::Freezer(freezer, order) => self.freezers.send(freezer, order),
+                Output::AskForTurn(id) => {
+                    // It fails only when the process ends.
+                    let _ = self.wants_turn.send(id);
+                }
+                Output::TurnReady(id) => turns::serve(self, id),
+                Output::Yielded(yielded) => turns::report_yield(self, yielded),
                 Output::Locate(of) => snapshots::locate(self, of),
                 Output::Unwrap(id, keys) => keys::unlock(self, id, keys),
                 Output::Resized(id, size_bytes) => {

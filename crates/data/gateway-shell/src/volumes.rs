@@ -6,6 +6,7 @@ use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
 use quoin_gateway::control::{AttachFor, AttachStep, Attaching, Description, OpenError, is_read_only};
 use quoin_gateway::shards::REPORT_MAX;
+use quoin_os::clock;
 use quoin_rpc::is_unreachable;
 use quoin_types::{SnapshotId, VolumeId};
 use std::time::Duration;
@@ -13,6 +14,8 @@ use tonic::{Code, Status};
 
 /// How long an NBD client's open keeps trying to reach a cluster manager.
 const OPEN_MAX: Duration = Duration::from_secs(20);
+/// How long one attempt waits for a turn on a shared volume.
+const TURN_MAX: Duration = Duration::from_secs(15);
 /// The pause between attempts.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
@@ -39,6 +42,7 @@ pub(super) async fn attach(
     let mut attaching = Attaching::new(client.clone(), arriving);
     let mut step = AttachStep::Ask;
     let mut lock = None;
+    let begun = clock::now();
     loop {
         step = match step {
             AttachStep::Ask => ask(gateway, attaching.clone(), lock.is_some()).await?,
@@ -54,6 +58,14 @@ pub(super) async fn attach(
                 let reply = call.await.map_err(|status| open_error(&status))?;
                 super::manager::learn_nodes(shell, &reply.nodes);
                 attaching.on_reply(reply)
+            }
+            AttachStep::Wait(queued) if clock::now().since(begun) >= TURN_MAX => {
+                let message = format!("this gateway is still waiting for its turn: {}", queued.detail);
+                return Err(OpenError::new(Denied, message));
+            }
+            AttachStep::Wait(queued) => {
+                shards.await_news(&queued).await;
+                AttachStep::Ask
             }
             AttachStep::Unwrap(wrapped) => attaching.on_keys(keys::unwrap(shell, &wrapped).await?),
             AttachStep::Start(reply) => {
@@ -144,7 +156,7 @@ pub(super) async fn info(gateway: &Gateway, name: &str) -> Result<(u64, bool), O
     }
     let volume = get_by_name(&gateway.shell, name).await?;
     match volume.state() {
-        v1::VolumeState::Ready => Ok((volume.size_bytes, is_read_only(&volume))),
+        v1::VolumeState::Ready => Ok((volume.size_bytes, is_read_only(&volume, &gateway.shell.config.id))),
         _ => Err(OpenError::new(Denied, "the volume is being created or deleted")),
     }
 }

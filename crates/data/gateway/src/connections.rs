@@ -1,14 +1,15 @@
-//! Decides which clients may use what they have opened, and which must be disconnected (rules U1 to U6). It has no
-//! sockets: it closes a [`Connection`] to requests, and returns it to the shell, which may take its time to end it.
+//! Decides which clients may use what they have opened, and which must be disconnected (rules U1 to U6, T5 and T6).
+//! It has no sockets: it closes a [`Connection`] to requests, and returns it to the shell, which may take
+//! its time to end it.
 
 #[cfg(test)]
 mod tests;
 
 use crate::control::Description;
-use crate::core::{ClientOperation, Core, SnapshotRef, Ticket};
+use crate::core::{ClientOperation, Core, SnapshotRef, Ticket, Waiting};
 use quoin_nbd::{ConnectionName, ExportInfo, Negotiated};
 use quoin_types::collections::HashMap;
-use quoin_types::{Moment, VolumeId, mark};
+use quoin_types::{Epoch, Moment, VolumeId, mark};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -61,8 +62,13 @@ impl Terms {
     /// U6: whether the volume has changed since it was described, in a way that would have disconnected this client.
     pub fn is_outdated(&self, told: &Description, current: Option<Description>) -> bool {
         let Some(current) = current else { return true };
-        let missed_loss = self.continues(told) && told.attachment != current.attachment;
-        let missed_fence = told.attachment.epoch != current.attachment.epoch;
+        let missed_loss =
+            self.continues(told) && told.attachment.unbroken_since != current.attachment.unbroken_since;
+        let missed_fence = if told.is_shared {
+            told.attachment.epoch < current.attachment.unbroken_since
+        } else {
+            told.attachment.epoch != current.attachment.epoch
+        };
         let missed_growth = self.identity.is_some() && told.size_bytes != current.size_bytes;
         missed_loss || missed_fence || missed_growth
     }
@@ -87,8 +93,10 @@ pub struct Connection {
     terms: Terms,
     /// Whether the client was told that the attachment continues an earlier one, and may rely on that.
     continues: bool,
-    /// In a cell, so that a request need not look its connection up.
-    is_open: Cell<bool>,
+    /// For a shared volume, the epoch that the client was told.
+    first_turn: Option<Epoch>,
+    /// In a cell, so that a request need not look its connection up, even after it has waited for a turn.
+    is_open: Rc<Cell<bool>>,
 }
 
 impl Connection {
@@ -99,12 +107,25 @@ impl Connection {
             return None;
         }
         let continues = terms.continues(told);
-        Some(Self { opened: Opened::Volume(told.id), terms, continues, is_open: Cell::new(true) })
+        let first_turn = told.is_shared.then_some(told.attachment.epoch);
+        Some(Self {
+            opened: Opened::Volume(told.id),
+            terms,
+            continues,
+            first_turn,
+            is_open: Rc::new(Cell::new(true)),
+        })
     }
 
     /// For a snapshot that is open in the core.
     pub fn to_snapshot(of: SnapshotRef, terms: Terms) -> Self {
-        Self { opened: Opened::Snapshot(of), terms, continues: false, is_open: Cell::new(true) }
+        Self {
+            opened: Opened::Snapshot(of),
+            terms,
+            continues: false,
+            first_turn: None,
+            is_open: Rc::new(Cell::new(true)),
+        }
     }
 
     /// What it has open.
@@ -127,6 +148,10 @@ impl Connection {
             return false;
         }
         match self.opened {
+            Opened::Volume(id) if self.first_turn.is_some() => {
+                let request = Waiting { ticket, operation, arrived: now, is_open: self.is_open.clone() };
+                core.submit_to_shared(id, request, now)
+            }
             Opened::Volume(id) => core.submit(id, ticket, operation, now),
             Opened::Snapshot(of) => core.submit_to_snapshot(of, ticket, operation, now),
         }
@@ -168,11 +193,17 @@ impl<L: HasConnection> Connections<L> {
 
     /// A client has gone.
     pub fn remove(&mut self, id: ClientId) {
-        self.links.remove(&id);
+        if let Some(link) = self.links.remove(&id) {
+            link.connection().is_open.set(false);
+        }
     }
 
     /// Forgets all clients. Their requests stay unanswered.
     pub fn clear(&mut self) {
+        self.all()
+            .map(|link| link.connection())
+            .filter(|one| one.first_turn.is_some())
+            .for_each(|one| one.is_open.set(false));
         self.links.clear();
     }
 
@@ -230,9 +261,34 @@ impl<L: HasConnection> Connections<L> {
         self.close(|one| one.uses(volume) && one.terms.identity.is_some())
     }
 
-    fn close(&self, is_meant: impl Fn(&Connection) -> bool) -> Vec<Rc<L>> {
-        let meant: Vec<_> = self.all().filter(|link| is_meant(link.connection())).cloned().collect();
+    /// T5, T6: lets a turn serve, but not the clients that have hung up or are from before its run. `has_hung_up` must
+    /// also see a hang-up behind bytes that have not been read.
+    #[must_use]
+    pub fn on_turn_ready(
+        &mut self,
+        core: &mut Core,
+        volume: VolumeId,
+        has_hung_up: impl Fn(&L) -> bool,
+        now: Moment,
+    ) -> Vec<Rc<L>> {
+        let run_since = core.last_turn(volume).map(|turn| turn.unbroken_since);
+        let closed = self.close_links(|link| {
+            let one = link.connection();
+            one.uses(volume) && (one.first_turn < run_since || has_hung_up(link))
+        });
+        core.serve_turn(volume, now);
+        closed
+    }
+
+    fn close(&mut self, is_meant: impl Fn(&Connection) -> bool) -> Vec<Rc<L>> {
+        self.close_links(|link| is_meant(link.connection()))
+    }
+
+    fn close_links(&mut self, is_meant: impl Fn(&L) -> bool) -> Vec<Rc<L>> {
+        let meant: Vec<_> = self.all().filter(|link| is_meant(link)).cloned().collect();
         meant.iter().for_each(|link| link.connection().is_open.set(false));
+        // T3: the client of a shared volume repeats what stays unanswered, but would pass an error on to its guest.
+        self.links.retain(|_, link| link.connection().is_open() || link.connection().first_turn.is_none());
         meant
     }
 }

@@ -8,8 +8,8 @@ pub use encryption::{key_order, wrapped_keys};
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
 
 use crate::core::{
-    FreezeView, GroupOrder, Pause, ReplicaStatus, SegmentStatus, SizedSnapshot, View, ViewedVolume,
-    VolumeReport, VolumeSpec,
+    FreezeView, GroupOrder, Pause, Published, ReplicaStatus, SegmentStatus, SizedSnapshot, View,
+    ViewedVolume, VolumeReport, VolumeSpec,
 };
 use quoin_api::v1;
 use quoin_replication::writer::{VoterConfig, VoterHealth};
@@ -82,7 +82,7 @@ fn role(role: v1::ReplicaRole) -> ReplicaRole {
 }
 
 /// The managers' view of this gateway's volumes. Invalid parts are left out.
-pub fn view(view: &v1::GatewayView) -> View {
+pub fn view(view: &v1::GatewayView, gateway: &str) -> View {
     let volume = |volume: &v1::Volume| {
         let attachment = volume.attachment.as_ref()?;
         let is_taking = |snapshot: &&v1::Snapshot| {
@@ -107,8 +107,19 @@ pub fn view(view: &v1::GatewayView) -> View {
     View {
         revision: view.revision,
         volumes: view.volumes.iter().filter_map(volume).collect(),
+        published: view.published.iter().filter_map(|volume| published(volume, gateway)).collect(),
         nodes: view.nodes.iter().map(|node| (NodeId(node.node), node.data_address.clone())).collect(),
     }
+}
+
+fn published(volume: &v1::Volume, gateway: &str) -> Option<Published> {
+    let yielding = volume.attachment.as_ref().filter(|_| !volume.successor.is_empty());
+    volume.is_published_to(gateway).then(|| Published {
+        id: VolumeId(volume.id),
+        size_bytes: volume.size_bytes,
+        run_since: Epoch(volume.run_since(gateway)),
+        yielding: yielding.map(|turn| Epoch(turn.epoch)),
+    })
 }
 
 fn freeze_view(volume: &v1::Volume) -> FreezeView {

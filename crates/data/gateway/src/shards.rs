@@ -43,6 +43,7 @@ pub struct Router {
     /// The managers' last view without its volumes, and those.
     view: v1::GatewayView,
     viewed: HashMap<u64, v1::Volume>,
+    published: HashMap<u64, v1::Volume>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,8 +74,17 @@ pub struct Placement {
 impl Router {
     /// For a gateway in which only the first shard runs so far.
     pub fn new(shards_max: usize) -> Self {
-        let (homes, stewarded, attached, view, viewed) = Default::default();
-        Self { unshown: vec![BTreeSet::new()], shards_max, homes, stewarded, attached, view, viewed }
+        let (homes, stewarded, attached, view, viewed, published) = Default::default();
+        Self {
+            unshown: vec![BTreeSet::new()],
+            shards_max,
+            homes,
+            stewarded,
+            attached,
+            view,
+            viewed,
+            published,
+        }
     }
 
     /// The shards that run.
@@ -93,7 +103,7 @@ impl Router {
             AttachFor::Export(name) => {
                 self.attached.iter().rfind(|(_, one)| one.name == *name).map(|(id, _)| *id)
             }
-            AttachFor::Login { volume, .. } => Some(*volume),
+            AttachFor::Turn(volume) | AttachFor::Login { volume, .. } => Some(*volume),
         };
         volume.map_or(Shard::FIRST, |volume| self.home(volume))
     }
@@ -139,6 +149,7 @@ impl Router {
     /// Takes the next message of the managers' watch, whole or a difference. Then give each shard [its
     /// part](Router::view_for).
     pub fn on_view(&mut self, mut next: v1::GatewayView) {
+        self.take_published(&mut next);
         let mut gone: BTreeSet<u64> = match &next.difference {
             Some(difference) => difference.volumes.iter().copied().collect(),
             None => self.viewed.keys().copied().collect(),
@@ -159,7 +170,32 @@ impl Router {
         self.view.update(next);
         // The cores end their attachments by the same rule.
         let epoch_of = |id: &VolumeId| Some(self.viewed.get(&id.0)?.attachment.as_ref()?.epoch);
-        self.attached.retain(|id, one| one.revision > self.view.revision || epoch_of(id) == Some(one.epoch));
+        self.attached.retain(|id, one| {
+            one.revision > self.view.revision
+                || epoch_of(id) == Some(one.epoch)
+                || self.published.contains_key(&id.0)
+        });
+    }
+
+    /// Whether a shared volume has changed since the managers put this gateway off, so that it may be its turn now.
+    pub fn has_news_for(&self, queued: &v1::Queued) -> bool {
+        self.published.get(&queued.volume).is_some_and(|volume| volume.revision > queued.revision)
+    }
+
+    fn take_published(&mut self, next: &mut v1::GatewayView) {
+        let replaced = match &next.difference {
+            Some(difference) => difference.volumes.clone(),
+            None => self.published.keys().copied().collect(),
+        };
+        for id in replaced {
+            if self.published.remove(&id).is_some() {
+                self.note_change(id);
+            }
+        }
+        for volume in std::mem::take(&mut next.published) {
+            self.note_change(volume.id);
+            self.published.insert(volume.id, volume);
+        }
     }
 
     fn take_volume(&mut self, volume: v1::Volume) {
@@ -195,7 +231,9 @@ impl Router {
             }
             None => shard == Shard::FIRST,
         };
+        let at_home = changed.iter().filter(|id| self.home(VolumeId(**id)) == shard);
         v1::GatewayView {
+            published: at_home.filter_map(|id| self.published.get(id)).cloned().collect(),
             volumes: changed.iter().filter_map(|id| self.viewed.get(id)).filter(is_meant).cloned().collect(),
             difference: Some(v1::Difference { volumes: changed, nodes: Vec::new() }),
             ..self.view.clone()

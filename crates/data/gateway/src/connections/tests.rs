@@ -18,7 +18,14 @@ fn described(id: u64, epoch: u64, unbroken_since: u64) -> Description {
         epoch: Epoch(epoch),
         unbroken_since: Epoch(unbroken_since),
     };
-    Description { id: VolumeId(id), size_bytes: 4096, read_only: false, is_encrypted: false, attachment }
+    Description {
+        id: VolumeId(id),
+        size_bytes: 4096,
+        read_only: false,
+        is_encrypted: false,
+        is_shared: false,
+        attachment,
+    }
 }
 
 fn named(name: ConnectionName, export: &str, read_only: bool) -> Terms {
@@ -86,4 +93,13 @@ fn a_change_during_the_handshake_ends_the_clients_that_it_would_have_disconnecte
     assert_eq!(ends(Terms::default()), [false, false, false, true, true]);
     assert_eq!(ends(keeping()), [false, true, false, true, true]);
     assert_eq!(ends(named(NAME, "v", false)), [false, false, true, true, true]);
+}
+
+#[test]
+fn a_handshake_for_a_shared_volume_outlives_its_turn_but_not_its_run() {
+    let told = Description { is_shared: true, ..described(1, 3, 1) };
+    let changes = [described(1, 5, 1), described(1, 5, 3), described(1, 5, 4)];
+    let ends = |terms: Terms| changes.map(|current| terms.is_outdated(&told, Some(current)));
+    assert_eq!(ends(Terms::default()), [false, false, true]);
+    assert_eq!(ends(keeping()), [false, true, true]);
 }

@@ -3,14 +3,14 @@
 use super::open::is_read_only;
 use super::{Control, OpenError, OpenErrorKind};
 use crate::convert;
-use crate::core::{Attachment, Core};
+use crate::core::{Attachment, Core, Yielded};
 use quoin_api::v1;
 use quoin_cipher::Cipher;
 use quoin_scsi::Reservations;
 use quoin_types::{ClusterId, Epoch, InstanceId, Moment, NodeId, Purpose, VolumeId};
 use quoin_wire::LeaseHolder;
 
-/// A volume that is attached for clients.
+/// A volume that is attached for clients. A shared one stays so between its turns.
 #[derive(Clone, Debug)]
 pub struct Attached {
     /// Its name.
@@ -30,6 +30,8 @@ pub struct Attached {
 pub enum AttachFor {
     /// An NBD client, which opens the volume with this name.
     Export(String),
+    /// The requests that wait for a turn on this shared volume.
+    Turn(VolumeId),
     /// An iSCSI login, which can be redirected to another gateway instead.
     Login {
         /// The volume.
@@ -63,10 +65,22 @@ impl Control {
         client: &AttachFor,
         ciphers: &[Cipher],
     ) -> Option<v1::AttachRequest> {
+        let known = match client {
+            AttachFor::Export(name) => self.attached_by_name(name).map(|volume| volume.id),
+            AttachFor::Turn(volume) | AttachFor::Login { volume, .. } => Some(*volume),
+        };
+        let ciphers = known.map_or(ciphers, |id| fresh_or_kept(ciphers, core, id));
         let request = match client {
-            AttachFor::Export(name) if self.attached_by_name(name).is_some() => return None,
+            AttachFor::Turn(volume) if !core.wants_turn(*volume) => return None,
+            AttachFor::Turn(volume) => v1::AttachRequest { volume_id: volume.0, ..Default::default() },
+            AttachFor::Export(_) if known.is_some_and(|id| !core.is_between_turns(id)) => return None,
             AttachFor::Export(name) => v1::AttachRequest { volume: name.clone(), ..Default::default() },
-            AttachFor::Login { volume, .. } if core.is_attached(*volume) => return None,
+            // The managers refuse logins to shared volumes.
+            AttachFor::Login { volume, .. }
+                if core.is_attached(*volume) && core.last_turn(*volume).is_none() =>
+            {
+                return None;
+            }
             AttachFor::Login { volume, take_over } => v1::AttachRequest {
                 volume_id: volume.0,
                 redirects: true,
@@ -80,6 +94,7 @@ impl Control {
             knows_publications: true,
             knows_sources: true,
             knows_encryption: true,
+            knows_turns: true,
             data_keys: ciphers.iter().map(|cipher| cipher.id().0.to_vec()).collect(),
             machine: self.profile.machine.clone(),
             gone: self.gone(),
@@ -105,7 +120,14 @@ impl Control {
             core.detach(VolumeId(volume.id), now);
             return Err(OpenError::new(OpenErrorKind::Unavailable, "the volume has just been renamed"));
         }
-        if reply.redirect.is_none() && self.start_attachment(core, &reply, ciphers, now).is_none() {
+        let shared = reply.volume.as_ref().filter(|volume| volume.shared);
+        let ciphers =
+            shared.map_or(ciphers, |volume| fresh_or_kept(ciphers, core, VolumeId(volume.id))).to_vec();
+        if ciphers.is_empty() && shared.is_some_and(|volume| !volume.wrapped_key.is_empty()) {
+            // The request named keys that have been dropped since, with the run that they were kept for.
+            return Err(OpenError::new(OpenErrorKind::Unavailable, "the volume has just been detached"));
+        }
+        if reply.redirect.is_none() && self.start_attachment(core, &reply, &ciphers, now).is_none() {
             let message = "the cluster manager sent an invalid description of the volume";
             return Err(OpenError::new(OpenErrorKind::Denied, message));
         }
@@ -133,33 +155,45 @@ impl Control {
             .filter(|instance| self.profile.gone.contains(instance))
             .map(|instance| LeaseHolder { instance, epoch: Epoch(reply.previous_epoch) });
         let name = volume.name.clone();
-        tracing::info!(volume = name, %id, %epoch, %unbroken_since, former_lease_voided = void.is_some(), "attaching");
-        self.attached.insert(id, Attached { name, id, epoch, read_only: is_read_only(volume), reservations });
+        if core.is_between_turns(id) {
+            tracing::debug!(volume = name, %id, %epoch, %unbroken_since, "taking a turn");
+        } else {
+            tracing::info!(volume = name, %id, %epoch, %unbroken_since, former_lease_voided = void.is_some(), "attaching");
+        }
+        let read_only = is_read_only(volume, &self.profile.name);
+        self.attached.insert(id, Attached { name, id, epoch, read_only, reservations });
         for node in &reply.nodes {
             core.on_address(NodeId(node.node), &node.data_address);
         }
         let revision = volume.revision;
         core.set_grant(id, epoch, revision, &granted.grant);
-        core.attach(
-            spec,
-            Attachment { epoch, unbroken_since, void, purpose: Purpose::Clients, revision },
-            now,
-        );
-        core.unlock(id, ciphers);
+        let attachment = Attachment { epoch, unbroken_since, void, purpose: Purpose::Clients, revision };
+        if volume.shared {
+            core.take_turn(spec, attachment, ciphers, now);
+        } else {
+            core.attach(spec, attachment, now);
+            core.unlock(id, ciphers);
+        }
         Some(())
     }
 
     /// Ends an attachment and gives its leases back. Returns the request that tells the managers, so that other
     /// gateways need not wait. Send it after the core's messages to the storage nodes.
     pub fn release(&self, core: &mut Core, id: VolumeId, now: Moment) -> Option<v1::DetachRequest> {
-        let Attached { name, epoch, .. } = self.attached(id)?;
-        let clean = core.report(id).is_some_and(|report| report.is_clean());
+        let epoch = self.attached(id)?.epoch;
+        let is_held = !core.is_between_turns(id);
+        let is_clean = core.report(id).is_some_and(|report| report.is_clean());
         core.detach(id, now);
+        self.detach_request(Yielded { volume: id, epoch, is_clean }).filter(|_| is_held)
+    }
+
+    /// The request that tells the managers that an attachment was given back.
+    pub fn detach_request(&self, yielded: Yielded) -> Option<v1::DetachRequest> {
         Some(v1::DetachRequest {
-            volume: name.clone(),
-            epoch: epoch.0,
+            volume: self.attached(yielded.volume)?.name.clone(),
+            epoch: yielded.epoch.0,
             gateway: self.profile.name.clone(),
-            clean,
+            clean: yielded.is_clean,
         })
     }
 
@@ -167,4 +201,9 @@ impl Control {
     pub fn forget(&mut self, id: VolumeId) {
         self.attached.remove(&id);
     }
+}
+
+/// The keys that were just unwrapped, or else those of the last turn, so that a key service is not asked for each.
+fn fresh_or_kept<'a>(fresh: &'a [Cipher], core: &'a Core, id: VolumeId) -> &'a [Cipher] {
+    if fresh.is_empty() { core.kept_ciphers(id) } else { fresh }
 }

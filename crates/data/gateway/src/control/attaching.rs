@@ -25,12 +25,15 @@ pub enum AttachStep {
     Lock,
     /// Send this to the managers, and continue with [`Attaching::on_reply`].
     Call(Box<v1::AttachRequest>),
+    /// It is another gateway's turn. Ask again as soon as the [view has news](crate::shards::Router::has_news_for), or
+    /// after [`v1::Queued::ASK_EVERY`].
+    Wait(v1::Queued),
     /// Unwrap these keys, and continue with [`Attaching::on_keys`].
     Unwrap(Vec<WrappedKey>),
     /// [Route](crate::shards::Router::place) this before the lock's next holder asks, and end with
     /// [`Attaching::start`] on that shard.
     Start(Box<v1::AttachReply>),
-    /// Nothing, because the volume is attached already.
+    /// Nothing, because the volume is attached already, or no request waits for a turn any more.
     Done,
 }
 
@@ -63,6 +66,9 @@ impl Attaching {
 
     /// The managers have answered.
     pub fn on_reply(&self, reply: v1::AttachReply) -> AttachStep {
+        if let Some(queued) = reply.queued {
+            return AttachStep::Wait(queued);
+        }
         convert::wrapped_keys(&reply).map_or_else(|| AttachStep::Start(Box::new(reply)), AttachStep::Unwrap)
     }
 

@@ -241,6 +241,7 @@ impl Control {
             knows_groups: true,
             knows_sources: true,
             knows_encryption: true,
+            knows_turns: true,
             seen: Some(self.heartbeats.seen),
             ..Default::default()
         }

@@ -98,7 +98,7 @@ impl Control {
         if self.naming.is_none() {
             self.naming.clone_from(&view.naming);
         }
-        let converted = convert::view(view);
+        let converted = convert::view(view, &self.profile.name);
         self.heartbeats.is_urgent |= converted.volumes.iter().any(|volume| !volume.grouped.is_empty());
         for volume in &view.volumes {
             if let Some(attachment) = &volume.attachment {

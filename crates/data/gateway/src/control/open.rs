@@ -17,7 +17,9 @@ pub struct Description {
     pub read_only: bool,
     /// Whether it is encrypted, so that storage nodes must not see what its clients write (rule K1).
     pub is_encrypted: bool,
-    /// Its attachment.
+    /// Whether gateways take turns on it.
+    pub is_shared: bool,
+    /// Its attachment. For a shared volume, that is this gateway's present or last turn.
     pub attachment: AttachmentInfo,
 }
 
@@ -75,7 +77,9 @@ impl Control {
     /// Describes a volume, if it is attached for clients.
     pub fn describe(&self, core: &Core, id: VolumeId) -> Option<Description> {
         let Attached { read_only, .. } = *self.attached(id)?;
-        let own = core.attachment(id).filter(|attachment| !attachment.purpose.is_steward())?;
+        let turn = core.last_turn(id);
+        let own =
+            turn.or_else(|| core.attachment(id)).filter(|attachment| !attachment.purpose.is_steward())?;
         let (epoch, unbroken_since) = (own.epoch, own.unbroken_since);
         let attachment = AttachmentInfo { cluster: self.cluster?, volume: id, epoch, unbroken_since };
         Some(Description {
@@ -83,6 +87,7 @@ impl Control {
             size_bytes: core.size_bytes(id)?,
             read_only,
             is_encrypted: core.is_encrypted(id),
+            is_shared: turn.is_some(),
             attachment,
         })
     }
@@ -99,18 +104,22 @@ impl Control {
 
     /// The attachment under which another gateway has a volume, or the next one if this gateway was fenced.
     pub fn attachment_elsewhere(&self, volume: &v1::Volume) -> Option<AttachmentInfo> {
-        let is_ours = |known: &v1::Publication| known.gateway == self.profile.name && !known.withdrawn;
+        // T6: the turns of other gateways say nothing about this one's clients.
+        let other = volume.attachment.as_ref().filter(|other| !other.steward && !volume.shared);
         let next = Epoch(volume.epoch).next();
-        let (epoch, unbroken_since) = match volume.attachment.as_ref().filter(|other| !other.steward) {
+        let (epoch, unbroken_since) = match other {
             Some(other) => (Epoch(other.epoch), convert::unbroken_since(other)),
-            None if volume.guarded && !volume.publication.as_ref().is_some_and(is_ours) => (next, next),
+            None if volume.guarded && !volume.is_published_to(&self.profile.name) => (next, next),
             None => return None,
         };
         Some(AttachmentInfo { cluster: self.cluster?, volume: VolumeId(volume.id), epoch, unbroken_since })
     }
 }
 
-/// Whether a volume's publication forbids writing (rule P1).
-pub fn is_read_only(volume: &v1::Volume) -> bool {
-    volume.publication.as_ref().is_some_and(|publication| publication.read_only)
+/// Whether a gateway's publication forbids writing (rule P1).
+pub fn is_read_only(volume: &v1::Volume, gateway: &str) -> bool {
+    volume
+        .publication_of(gateway)
+        .or(volume.publication.as_ref())
+        .is_some_and(|publication| publication.read_only)
 }

@@ -16,7 +16,7 @@ pub fn identity(cluster: ClusterId, naming: &v1::Naming, volume: VolumeId, name:
 
 /// The attachments that this gateway is asked to end, so that another one gets their initiators.
 pub fn hand_overs(view: &v1::GatewayView) -> impl Iterator<Item = (VolumeId, Epoch)> {
-    view.volumes.iter().filter(|volume| !volume.successor.is_empty()).filter_map(|volume| {
+    view.volumes.iter().filter(|volume| !volume.shared && !volume.successor.is_empty()).filter_map(|volume| {
         let attachment = volume.attachment.as_ref().filter(|attachment| !attachment.steward)?;
         Some((VolumeId(volume.id), Epoch(attachment.epoch)))
     })

@@ -20,15 +20,23 @@ impl Core {
         all
     }
 
-    /// The requests that a volume has answered in its attachment for clients.
+    /// The requests that a volume has answered in its attachment for clients, or in all its turns.
     pub fn totals_of(&self, id: VolumeId) -> Option<Measured> {
+        self.totals_of_attachment(id).or_else(|| self.shared.get(&id).map(|shared| shared.meter.totals()))
+    }
+
+    pub(super) fn totals_of_attachment(&self, id: VolumeId) -> Option<Measured> {
         self.volumes.get(&id).filter(|_| self.is_attached(id)).map(super::Volume::totals)
     }
 
     /// The requests that all volumes have answered, including those that are no longer attached.
     pub fn totals(&self) -> Measured {
         let mut all = self.former_totals.clone();
-        self.volumes.keys().filter_map(|id| self.totals_of(*id)).for_each(|totals| all.add(&totals));
+        self.volumes
+            .keys()
+            .filter_map(|id| self.totals_of_attachment(*id))
+            .for_each(|totals| all.add(&totals));
+        self.shared.values().for_each(|shared| all.add(&shared.meter.totals()));
         all
     }
 }

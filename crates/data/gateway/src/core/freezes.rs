@@ -211,6 +211,15 @@ impl Freezes {
         self.orders.drain(..).map(|(freezer, order)| Output::Freezer(freezer, Some(order)))
     }
 
+    /// Takes the clients that stay for a shared volume's next turn. The others are dismissed, which makes them thaw.
+    pub(super) fn take_idle(&mut self) -> BTreeSet<Freezer> {
+        self.clients.extract_if(.., |_, client| *client == Client::Idle).map(|(freezer, _)| freezer).collect()
+    }
+
+    pub(super) fn add_idle(&mut self, freezers: BTreeSet<Freezer>) {
+        self.clients.extend(freezers.into_iter().map(|freezer| (freezer, Client::Idle)));
+    }
+
     /// The outputs for the end of the attachment.
     pub(super) fn dismissals(&self) -> impl Iterator<Item = Output> {
         self.clients.keys().map(|freezer| Output::Freezer(*freezer, None))
@@ -218,8 +227,12 @@ impl Freezes {
 }
 
 impl Core {
-    /// A client offers to freeze a volume's filesystem, for as long as the present attachment lasts.
+    /// A client offers to freeze a volume's filesystem, for as long as its connections last.
     pub fn add_freezer(&mut self, id: VolumeId, freezer: Freezer, now: Moment) {
+        if let Some(shared) = self.shared.get_mut(&id).filter(|shared| shared.has_yielded()) {
+            shared.freezers.insert(freezer);
+            return;
+        }
         self.with_freezes(id, now, |freezes| {
             freezes.clients.insert(freezer, Client::Idle);
         });
@@ -232,6 +245,9 @@ impl Core {
 
     /// Its connection has ended.
     pub fn remove_freezer(&mut self, id: VolumeId, freezer: Freezer, now: Moment) {
+        if let Some(shared) = self.shared.get_mut(&id) {
+            shared.freezers.remove(&freezer);
+        }
         self.with_freezes(id, now, |freezes| {
             freezes.on_answer(freezer, Answer::Failed);
             freezes.clients.remove(&freezer);

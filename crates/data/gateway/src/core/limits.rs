@@ -120,9 +120,28 @@ impl Throttle {
             return None;
         }
         let (ticket, operation, arrived) = self.take(0)?;
-        self.requests.charge(1);
-        self.bytes.charge(charged_bytes(&operation).min(CHARGED_BYTES_MAX));
+        self.charge(&operation);
         Some((ticket, operation, arrived))
+    }
+
+    /// For a shared volume, which has a queue of its own: charges its first request, unless that has to wait. Call it
+    /// after [`Throttle::release`].
+    pub(super) fn try_charge(&mut self, operation: &ClientOperation, now: Moment) -> bool {
+        if matches!(operation, ClientOperation::Flush) {
+            return true;
+        }
+        self.pass_time(now);
+        let is_allowed = self.requests.allows() && self.bytes.allows();
+        self.is_holding = !is_allowed;
+        if is_allowed {
+            self.charge(operation);
+        }
+        is_allowed
+    }
+
+    fn charge(&mut self, operation: &ClientOperation) {
+        self.requests.charge(1);
+        self.bytes.charge(charged_bytes(operation).min(CHARGED_BYTES_MAX));
     }
 
     /// Drops a request, which costs nothing. Returns whether it was in the queue.

@@ -36,6 +36,11 @@ impl Budget {
             facts: pool(FACTS_BYTES_MAX),
         }
     }
+
+    /// A part of the memory for unanswered requests that belongs to no attachment.
+    pub(super) fn in_flight_share(&self) -> Share {
+        Share::of(&self.in_flight)
+    }
 }
 
 impl Default for Budget {
@@ -61,6 +66,10 @@ pub(super) struct Share {
 impl Share {
     fn of(pool: &Arc<Pool>) -> Self {
         Self { pool: pool.clone(), bytes: 0 }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn set(&mut self, bytes: usize) {

@@ -20,6 +20,7 @@ mod report;
 mod snapshots;
 mod sources;
 mod status;
+mod turns;
 mod view;
 mod volume;
 
@@ -32,6 +33,8 @@ pub use pauses::{GroupOrder, Pause};
 pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRef};
 pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
+pub(crate) use turns::Waiting;
+pub use turns::{Published, Yielded};
 pub use view::{View, ViewedVolume};
 pub use volume::{Attachment, Encryption, FillReport, SourceKey, SourceSpec, VolumeSpec};
 
@@ -50,6 +53,7 @@ use quoin_types::{Epoch, InstanceId, IoLimits, Moment, NodeId, ReplicaId, Snapsh
 use quoin_wire::{ChangesReply, DiskFault, Heartbeat, Message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use turns::SharedVolume;
 use view::LastView;
 use volume::Volume;
 
@@ -80,6 +84,13 @@ pub enum Output {
     Unwrap(VolumeId, Vec<WrappedKey>),
     /// Send an order to a client that has offered to freeze. With `None`, disconnect it.
     Freezer(Freezer, Option<Order>),
+    /// Requests wait for a shared volume. Make one attempt to attach it for
+    /// [`AttachFor::Turn`](crate::control::AttachFor::Turn), and then call [`Core::on_asked_for_turn`].
+    AskForTurn(VolumeId),
+    /// After the other outputs, call [`Connections::on_turn_ready`](crate::connections::Connections::on_turn_ready).
+    TurnReady(VolumeId),
+    /// After the messages to the storage nodes, send [`Control::detach_request`](crate::control::Control::detach_request).
+    Yielded(Yielded),
 }
 
 /// One gateway.
@@ -96,6 +107,8 @@ pub struct Core {
     links: LinkTable,
     buffers: Buffers,
     volumes: HashMap<VolumeId, Volume>,
+    /// Between its turns, a shared volume is not among `volumes`, unless this gateway is its steward.
+    shared: HashMap<VolumeId, SharedVolume>,
     routes: HashMap<ReplicaId, (VolumeId, usize)>,
     /// Reads snapshots over the same links.
     reader: Reader<Asker>,
@@ -134,6 +147,7 @@ impl Core {
             links: LinkTable::default(),
             buffers: Buffers::default(),
             volumes: HashMap::default(),
+            shared: HashMap::default(),
             routes: HashMap::default(),
             reader: Reader::new(timing),
             exports: Exports::default(),
@@ -184,7 +198,7 @@ impl Core {
         if attachment.purpose.is_steward() {
             self.stewarded.insert(id, attachment.epoch);
         }
-        let volume = Volume::new(
+        let mut volume = Volume::new(
             spec,
             attachment,
             self.instance,
@@ -193,6 +207,7 @@ impl Core {
             &self.buffers,
             now,
         );
+        volume.is_turn = !attachment.purpose.is_steward() && self.shared.contains_key(&id);
         let all = volume.segments().map(|segment| segment.voters().map(|voter| voter.node).collect());
         let members: Vec<(usize, Vec<NodeId>)> = all.enumerate().collect();
         self.volumes.insert(id, volume);
@@ -218,11 +233,21 @@ impl Core {
 
     /// Whether an attached volume is encrypted.
     pub fn is_encrypted(&self, id: VolumeId) -> bool {
-        self.volumes.get(&id).is_some_and(Volume::is_encrypted)
+        self.volumes.get(&id).is_some_and(Volume::is_encrypted) || !self.kept_ciphers(id).is_empty()
     }
 
-    /// Ends an attachment: unanswered requests fail, and leases are given back.
+    /// Ends an attachment: unanswered requests fail, and leases are given back. A shared volume loses its clients
+    /// even between turns.
     pub fn detach(&mut self, id: VolumeId, now: Moment) {
+        if self.is_between_turns(id) {
+            self.outputs.push(Output::Fenced(id));
+            self.forget_shared(id);
+        } else {
+            self.end_attachment(id, now);
+        }
+    }
+
+    fn end_attachment(&mut self, id: VolumeId, now: Moment) {
         let Some(volume) = self.volumes.get_mut(&id) else { return };
         volume.release(self.instance, &mut self.links);
         volume.fence();
@@ -249,7 +274,8 @@ impl Core {
 
     /// The size of an attached volume, in bytes.
     pub fn size_bytes(&self, id: VolumeId) -> Option<u64> {
-        self.volumes.get(&id).map(Volume::size_bytes)
+        let shared = self.shared.get(&id).map(|shared| shared.size_bytes);
+        shared.or_else(|| self.volumes.get(&id).map(Volume::size_bytes))
     }
 
     /// Applies a new description of an attached volume: it has grown, or the configurations of its segments have
@@ -400,8 +426,11 @@ impl Core {
     }
 
     /// Takes a client's request. Returns `false`, and never replies, if the volume is not attached for clients.
+    /// A shared volume takes requests only from a [`Connection`](crate::connections::Connection).
     pub fn submit(&mut self, id: VolumeId, ticket: Ticket, operation: ClientOperation, now: Moment) -> bool {
-        let serves = |volume: &&mut Volume| !volume.attachment().purpose.is_steward() && !volume.is_locked();
+        let serves = |volume: &&mut Volume| {
+            !volume.attachment().purpose.is_steward() && !volume.is_locked() && !volume.is_turn
+        };
         let Some(volume) = self.volumes.get_mut(&id).filter(serves) else { return false };
         if let Some(operation) = volume.throttle.admit(ticket, operation, now) {
             volume.submit(ticket, operation, now, now, &mut self.links);
@@ -422,14 +451,15 @@ impl Core {
 
     /// How many bytes the unanswered requests of a volume's clients hold.
     pub fn in_flight_bytes(&self, id: VolumeId) -> usize {
-        self.volumes.get(&id).map_or(0, Volume::in_flight_bytes)
+        let waiting = self.shared.get(&id).map_or(0, |shared| shared.memory().bytes());
+        waiting + self.volumes.get(&id).map_or(0, Volume::in_flight_bytes)
     }
 
     /// Whether those are more than the volume may hold, by itself or beside the others. Its clients should then wait.
     pub fn is_full(&self, id: VolumeId) -> bool {
-        self.links.accounts.get(&id).is_some_and(|account| {
-            self.in_flight_bytes(id) > self.in_flight_bytes_max.min(account.in_flight.bytes_max())
-        })
+        let share = self.links.accounts.get(&id).map(|account| &account.in_flight);
+        let share = share.or_else(|| self.shared.get(&id).map(SharedVolume::memory));
+        share.is_some_and(|share| self.in_flight_bytes(id) > self.in_flight_bytes_max.min(share.bytes_max()))
     }
 
     /// How many segments a flush of the volume would go to.
@@ -437,9 +467,10 @@ impl Core {
         self.volumes.get(&id).map_or(0, Volume::unflushed_segments)
     }
 
-    /// Whether requests wait for a volume's limits.
+    /// Whether requests wait for a volume's limits, or for a turn.
     pub fn is_holding_back(&self, id: VolumeId) -> bool {
         self.volumes.get(&id).is_some_and(|volume| !volume.throttle.is_empty())
+            || self.shared.get(&id).is_some_and(SharedVolume::has_waiting)
     }
 
     /// Lets all requests begin that wait for limits, so that a gateway that stops can answer them in time.
@@ -492,6 +523,7 @@ impl Core {
             self.abandon_nodes();
         }
         self.request_first_leases(now);
+        self.tick_shared(now);
         if now >= self.tick_all_at {
             self.tick_all_at = now.next_multiple(self.timing.heartbeat);
             self.awake.extend(self.volumes.keys());
@@ -508,7 +540,7 @@ impl Core {
         self.reader.tick(now);
         self.collect_reader(now);
         let awake = || self.awake.iter().map(|id| &self.volumes[id]);
-        self.busy = awake().any(Volume::is_busy);
+        self.busy = awake().any(Volume::is_busy) || self.shared.values().any(SharedVolume::is_busy);
         self.was_busy_at_tick = self.busy;
         self.calm = self.calm && !self.had_requests && awake().all(Volume::is_whole);
     }
@@ -527,6 +559,14 @@ impl Core {
 
     /// Panics if the state breaks an invariant. For tests and the simulator, which call it between any two other calls.
     pub fn check_invariants(&self) {
+        for (id, shared) in &self.shared {
+            assert_ne!(
+                shared.has_yielded(),
+                self.is_attached(*id),
+                "T1: volume {id} is wrong about its turn"
+            );
+            assert!(self.busy || !shared.is_busy(), "shared volume {id} has work, but gets no ticks");
+        }
         for (id, volume) in &self.volumes {
             assert!(!volume.is_fenced(), "volume {id} is fenced, but not forgotten");
             assert!(volume.is_idle() || self.awake.contains(id), "volume {id} has work, but gets no ticks");
@@ -652,6 +692,16 @@ impl Core {
         let Some(volume) = self.volumes.get_mut(&id) else { return false };
         let was_lossy = volume.is_lossy();
         volume.advance(now, &mut self.links);
+        let is_turn = volume.is_turn;
+        let mut yields = false;
+        if is_turn && let Some(shared) = self.shared.get_mut(&id) {
+            yields = shared.advance(volume, now, &mut self.links, &mut self.outputs);
+            self.busy |= shared.is_busy();
+            if volume.is_fenced() {
+                // T3: this comes before the replies, so that no client gets an error.
+                self.outputs.push(Output::Fenced(id));
+            }
+        }
         if !volume.is_idle() {
             self.awake.insert(id);
         }
@@ -669,7 +719,12 @@ impl Core {
         if has_orders {
             self.pass_source_orders(id, attachment.epoch, orders, now);
         }
-        if is_fenced {
+        if yields {
+            self.yield_turn(id, now);
+        } else if is_fenced && is_turn {
+            self.forget_shared(id);
+            self.forget(id);
+        } else if is_fenced {
             if !attachment.purpose.is_steward() {
                 self.outputs.push(Output::Fenced(id));
             }
@@ -679,7 +734,7 @@ impl Core {
     }
 
     fn forget(&mut self, id: VolumeId) {
-        if let Some(totals) = self.totals_of(id) {
+        if let Some(totals) = self.totals_of_attachment(id) {
             self.former_totals.add(&totals);
         }
         self.view.unchecked.insert(id);

@@ -18,7 +18,7 @@ pub struct VolumeReport {
     pub available: bool,
     /// How much its limits have held clients back; `None` if it has none.
     pub held_back: Option<HeldBack>,
-    /// For a steward: whether no earlier attachment can read or write any more (rule P2).
+    /// For a steward or a turn: whether no earlier attachment can read or write any more (rules P2, T7).
     pub exclusive: bool,
     /// What is missing, for people; empty if nothing is.
     pub detail: String,

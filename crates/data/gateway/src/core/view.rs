@@ -1,6 +1,6 @@
 //! The cluster managers' view of this gateway's volumes, and its effects.
 
-use super::{Attachment, Core, FreezeView, GroupOrder, VolumeSpec};
+use super::{Attachment, Core, FreezeView, GroupOrder, Published, VolumeSpec};
 use quoin_types::collections::HashMap;
 use quoin_types::{Epoch, InstanceId, Moment, NodeId, Purpose, SnapshotId, VolumeId, mark};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,8 @@ pub struct View {
     pub revision: u64,
     /// The volumes.
     pub volumes: Vec<ViewedVolume>,
+    /// The shared volumes that are published to this gateway, whoever has the turn.
+    pub published: Vec<Published>,
     /// The addresses of storage nodes.
     pub nodes: Vec<(NodeId, String)>,
 }
@@ -42,6 +44,7 @@ pub struct ViewedVolume {
 pub(super) struct LastView {
     pub(super) revision: u64,
     volumes: HashMap<VolumeId, ViewedVolume>,
+    pub(super) published: HashMap<VolumeId, Published>,
     pub(super) nodes: Vec<(NodeId, String)>,
     /// The volumes to compare with the next view even if it does not mention them, because their attachments have begun
     /// or ended. An attachment may come and go between two views.
@@ -53,7 +56,7 @@ impl Core {
     /// starts repairing those for which it is the steward. Ignores for each volume a view that is older than its
     /// attachment.
     pub fn on_view(&mut self, view: &View, now: Moment) {
-        let all: Vec<_> = self.view.volumes.keys().copied().collect();
+        let all: Vec<_> = self.view.volumes.keys().chain(self.view.published.keys()).copied().collect();
         self.on_changes(view, all.into_iter(), now);
     }
 
@@ -61,11 +64,16 @@ impl Core {
     pub fn on_changes(&mut self, view: &View, changed: impl Iterator<Item = VolumeId>, now: Moment) {
         for id in changed {
             self.view.volumes.remove(&id);
+            self.view.published.remove(&id);
             self.view.unchecked.insert(id);
         }
         for shown in &view.volumes {
             self.view.volumes.insert(shown.spec.id, shown.clone());
             self.view.unchecked.insert(shown.spec.id);
+        }
+        for shown in &view.published {
+            self.view.published.insert(shown.id, *shown);
+            self.view.unchecked.insert(shown.id);
         }
         self.view.revision = view.revision;
         self.view.nodes.clone_from(&view.nodes);
@@ -104,8 +112,9 @@ impl Core {
                 self.update(&shown.spec, now);
                 self.take_snapshots(shown, now);
             }
-            _ => self.detach(id, now),
+            _ => self.end_attachment(id, now),
         }
+        self.follow_publication(id, now);
         match shown {
             _ if self.attachment(id).is_some() => {}
             Some(shown) if shown.purpose.is_steward() => self.begin_steward(&shown, now),

@@ -14,6 +14,7 @@ mod requests;
 mod retained;
 mod source;
 mod spec;
+mod turn;
 mod withdraw;
 
 use agenda::Agenda;
@@ -93,6 +94,8 @@ pub(super) struct Volume {
     keys: Option<Box<Keys>>,
     trim: Trim,
     stage: Stage,
+    /// Whether the attachment is a turn on a shared volume.
+    pub(super) is_turn: bool,
     /// See [`super::VolumeReport::exclusive`].
     exclusive: bool,
     loss: Loss,
@@ -132,6 +135,7 @@ impl Volume {
             filled: None,
             trim: Trim::default(),
             stage: Stage::Attaching,
+            is_turn: false,
             exclusive: false,
             loss: Loss::default(),
             agenda: Agenda::new(now),
@@ -169,8 +173,12 @@ impl Volume {
 
     /// Whether it needs ticks only every [`Timing::heartbeat`], and has no use for more credit.
     pub(super) fn is_idle(&self) -> bool {
-        let awaits_leases_end = self.attachment.purpose.is_steward() && !self.exclusive;
-        self.agenda.active.is_empty() && !self.is_busy() && !awaits_leases_end
+        self.agenda.active.is_empty() && !self.is_busy() && !self.awaits_leases_end()
+    }
+
+    /// P2, T7: whether it has yet to report that it is exclusive.
+    fn awaits_leases_end(&self) -> bool {
+        (self.is_turn || self.attachment.purpose.is_steward()) && !self.exclusive
     }
 
     pub(super) fn replicas(&self) -> impl Iterator<Item = ReplicaId> {
@@ -324,7 +332,7 @@ impl Volume {
         self.agenda.active.iter().for_each(|index| self.segments[*index].tick(now, links));
         self.agenda.dirty.extend(&self.agenda.active);
         self.tick_source(now, links);
-        if self.attachment.purpose.is_steward() && !self.exclusive {
+        if self.awaits_leases_end() {
             self.exclusive = self.segments.iter().all(|segment| segment.is_exclusive(now));
         }
     }

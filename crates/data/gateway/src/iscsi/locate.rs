@@ -224,7 +224,7 @@ impl Locator {
         let is_idle = !cx.has_nbd_clients && target.is_none_or(|target| target.usage(cx.now).clients == 0);
         Ok(match cx.control.attached(volume) {
             // Otherwise any other gateway could take the volume until the next heartbeat reports this session.
-            Some(attached) if is_idle => {
+            Some(attached) if is_idle && cx.core.last_turn(volume).is_none() => {
                 Step::Announce(v1::AnnounceLoginRequest { volume: volume.0, epoch: attached.epoch.0 })
             }
             _ => Step::Attach(AttachFor::Login { volume, take_over: None }),

@@ -140,3 +140,21 @@ fn the_attachment_under_a_former_name_ends_before_the_next_one_begins() {
     assert_eq!(error.kind, OpenErrorKind::Unavailable);
     assert!(!gateway.core.is_attached(VOLUME));
 }
+
+#[test]
+fn only_a_fence_tells_the_client_of_a_shared_volume_to_give_up() {
+    let told = |withdrawn| {
+        let own = v1::Publication { gateway: "here".into(), withdrawn, ..Default::default() };
+        let attachment = Some(v1::Attachment { epoch: 5, gateway: "there".into(), ..Default::default() });
+        let volume = v1::Volume {
+            shared: true,
+            guarded: true,
+            epoch: 5,
+            attachment,
+            publications: vec![own],
+            ..Default::default()
+        };
+        Gateway::new().control.attachment_elsewhere(&volume).map(|info| info.unbroken_since)
+    };
+    assert_eq!([false, true].map(told), [None, Some(Epoch(6))]);
+}

@@ -11,6 +11,7 @@ mod many_volumes;
 mod shards;
 mod snapshots;
 mod sources;
+mod turns;
 mod volume;
 mod withdrawals;
 mod world;

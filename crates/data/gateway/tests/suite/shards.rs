@@ -130,3 +130,22 @@ fn an_attachment_that_no_difference_mentions_ends() {
     });
     assert_eq!(is_attached, [true, false]);
 }
+
+#[test]
+fn a_shared_volume_stays_with_its_shard_between_turns() {
+    let mut router = Router::new(2);
+    assert_eq!([1, 2].map(|id| attach(&mut router, id, 1)), [0, 1]);
+    router.on_view(v1::GatewayView {
+        revision: 2,
+        published: vec![volume(2, 2, false)],
+        ..Default::default()
+    });
+    assert_eq!([0, 1].map(|shard| router.view_for(Shard(shard)).published.len()), [0, 1]);
+    assert_eq!(router.shard_for(&AttachFor::Export("v2".into())), Shard(1));
+    let has_news = |revision| router.has_news_for(&v1::Queued { volume: 2, revision, detail: String::new() });
+    assert_eq!([1, 2].map(has_news), [true, false]);
+    router.on_view(v1::GatewayView { revision: 3, ..Default::default() });
+    let view = router.view_for(Shard(1));
+    assert!(view.published.is_empty());
+    assert_eq!(view.difference.unwrap().volumes, [2]);
+}

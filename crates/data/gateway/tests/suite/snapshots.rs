@@ -238,7 +238,7 @@ fn a_snapshot_that_was_asked_for_before_the_attachment_began_is_taken() {
         taking: vec![SnapshotId(7)],
         grouped: Default::default(),
     };
-    core.on_view(&View { revision: 1, volumes: vec![shown], nodes: Vec::new() }, NOW);
+    core.on_view(&View { revision: 1, volumes: vec![shown], ..Default::default() }, NOW);
     let gateway = Gateway::attach(core, spec(false));
     assert_eq!(gateway.placed.len(), 6, "in all segments, to all voters");
 }
@@ -352,7 +352,7 @@ impl Gateway {
             taking: order.iter().map(|_| MEMBER).collect(),
             grouped: order.into_iter().map(|order| (MEMBER, order)).collect(),
         };
-        self.core.on_view(&View { revision: 1, volumes: vec![shown], nodes: Vec::new() }, now);
+        self.core.on_view(&View { revision: 1, volumes: vec![shown], ..Default::default() }, now);
         self.settle();
     }
 

@@ -6,7 +6,9 @@ use quoin_history::History;
 
 /// A core has taken a request. A client that names its connections relies on learning of a new size.
 pub(crate) fn request_has_begun(told: &Description, is_named: bool, core: &Core) -> Result<(), String> {
-    if let Some(own) = core.attachment(told.id).filter(|own| own.epoch != told.attachment.epoch) {
+    if let Some(own) =
+        core.attachment(told.id).filter(|own| !told.is_shared && own.epoch != told.attachment.epoch)
+    {
         return Err(format!("a request for epoch {} runs in epoch {}", told.attachment.epoch, own.epoch));
     }
     if is_named && core.size_bytes(told.id).is_some_and(|size_bytes| size_bytes != told.size_bytes) {

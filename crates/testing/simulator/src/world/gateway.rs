@@ -12,6 +12,7 @@ mod probes;
 mod shards;
 mod snapshots;
 mod target;
+mod turns;
 
 pub(super) use login::writes_back;
 
@@ -71,6 +72,12 @@ pub(crate) enum Due {
     Keys(u64),
     /// The next message reaches a shard.
     Message(Shard),
+    /// The first shard begins to ask for a turn.
+    AskForTurn(VolumeId),
+    /// Somebody who was put off asks again.
+    AskAgain(u64),
+    /// A turn's connections are checked.
+    ServeTurn(VolumeId),
 }
 
 /// A volume that is attached for clients.
@@ -341,6 +348,9 @@ impl World {
             Due::Deadline(volume) => self.target_event(index, volume, |served, now| served.target.tick(now)),
             Due::Probe(conn, probe) => self.on_probe_result(index, conn, probe),
             Due::SnapshotClient(number) => self.snapshot_client_acts(index, number),
+            Due::AskForTurn(volume) => self.ask_for_turn(index, volume),
+            Due::AskAgain(number) => self.ask_for_turn_again(index, number),
+            Due::ServeTurn(volume) => self.serve_turn(index, volume),
             Due::Keys(number) => self.keys_have_come(index, number),
         }
     }
@@ -383,6 +393,9 @@ impl World {
                     let closed = running.shards[shard.0].connections.on_lossy(volume);
                     self.hang_up_later(index, &closed);
                 }
+                Output::AskForTurn(volume) => self.arm_gateway_at(index, self.now, Due::AskForTurn(volume)),
+                Output::TurnReady(volume) => self.arm_gateway_at(index, self.now, Due::ServeTurn(volume)),
+                Output::Yielded(yielded) => self.report_yield(index, yielded),
                 Output::Locate(of) => self.locate(index, of),
                 Output::Unwrap(volume, keys) => self.fetch_keys(index, KeyWork::Steward(shard, volume, keys)),
                 Output::Freezer(..) => unreachable!("no client offers to freeze"),

@@ -229,6 +229,15 @@ impl World {
         }
     }
 
+    /// Whether the end of a connection has reached this side's machine, even if its process has not read that far.
+    pub(super) fn has_hung_up(&self, id: ConnId, side: usize) -> bool {
+        let Some(conn) = self.network.conns.get(&id) else { return true };
+        let [from, to] = [1 - side, side].map(|end| self.machine_of(conn.ends[end].process));
+        let has_ended =
+            conn.pipes[side].items.iter().any(|(at, item)| *at <= self.now && matches!(item, Item::End));
+        has_ended && !self.network.is_blocked(from, to)
+    }
+
     /// Hands over everything that has arrived, as one batch.
     pub(super) fn on_arrival(&mut self, id: ConnId, side: usize) {
         let Some(conn) = self.network.conns.get(&id) else { return };

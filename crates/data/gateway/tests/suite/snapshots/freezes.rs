@@ -42,7 +42,7 @@ impl Gateway {
             grouped: Default::default(),
             freeze,
         };
-        let view = View { revision: 1, volumes: vec![shown], nodes: Vec::new() };
+        let view = View { revision: 1, volumes: vec![shown], ..Default::default() };
         self.core.on_view(&view, NOW + Duration::from_secs(seconds));
         self.settle();
     }

@@ -3,6 +3,7 @@
 
 mod keys;
 mod sources;
+mod turns;
 
 use quoin_disk::{Dir, MemDir, OpenMode};
 use quoin_gateway::core::{
@@ -86,6 +87,7 @@ pub(crate) struct World {
     pub(crate) records_loss: bool,
     pub(crate) sources: sources::Sources,
     pub(crate) keys: keys::Keys,
+    pub(crate) turns: turns::Turns,
 }
 
 /// All times are shorter than in reality, so that leases begin and end within a few thousand steps.
@@ -153,6 +155,7 @@ impl World {
             records_loss: true,
             sources: sources::Sources::default(),
             keys: keys::Keys::default(),
+            turns: turns::Turns::default(),
         };
         for index in 0..nodes {
             world.format(index);
@@ -462,7 +465,7 @@ impl World {
             taking: Vec::new(),
             grouped: Default::default(),
         };
-        let view = ManagersView { revision: self.epoch, volumes: vec![shown], nodes: Vec::new() };
+        let view = ManagersView { revision: self.epoch, volumes: vec![shown], ..Default::default() };
         self.core.on_view(&view, self.now);
         self.carry_out_core();
     }
@@ -494,6 +497,7 @@ impl World {
     fn carry_out_core(&mut self) {
         let (mut turned_lossy, mut wanted) = (false, Vec::new());
         for output in self.core.outputs() {
+            self.turns.note(&output);
             match output {
                 Output::Connect(..) | Output::Abandon(_) | Output::Freezer(..) => {}
                 Output::Locate(of) => wanted.push(of),
@@ -507,6 +511,8 @@ impl World {
                 }
                 Output::Disconnect(node, _) => self.disconnect(node.0 as usize - 1),
                 Output::Reply(ticket, reply) => self.replies.push((ticket, reply)),
+                Output::AskForTurn(_) | Output::TurnReady(_) | Output::Yielded(_) => {}
+                Output::Fenced(_) if self.turns.is_shared => {}
                 Output::Fenced(id) => panic!("volume {id} was fenced, but no other gateway wanted it"),
                 Output::Lossy(_) => {
                     self.lossy_after = Some(self.replies.len());
@@ -516,6 +522,7 @@ impl World {
             }
         }
         wanted.into_iter().for_each(|of| self.locate(of));
+        self.serve_turn_if_ready();
         if turned_lossy && self.records_loss {
             self.record_loss();
         }

@@ -1,8 +1,8 @@
 //! Carries out the steps of [`Attaching`].
 
-use super::Running;
 use super::keys::KeyWork;
 use super::shards::RunningShard;
+use super::{Due, Running};
 use crate::world::manager::reply;
 use crate::world::network::ConnId;
 use crate::world::{Process, World};
@@ -12,11 +12,19 @@ use quoin_gateway::connections::Arriving;
 use quoin_gateway::control::{AttachFor, AttachStep, Attaching, OpenError, OpenErrorKind};
 use quoin_gateway::iscsi::locate::Event as LoginEvent;
 use quoin_types::{Moment, VolumeId};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-/// A client that waits for its volume.
+/// Who wants a volume attached.
+#[derive(Clone, Copy)]
+pub(super) enum Asker {
+    Client(ConnId),
+    /// The requests that wait for a turn.
+    Turn(VolumeId),
+}
+
+/// Somebody who waits for a volume.
 pub(super) struct Waiter {
-    pub(super) conn: ConnId,
+    pub(super) asker: Asker,
     pub(super) attaching: Attaching,
     has_lock: bool,
 }
@@ -28,6 +36,8 @@ pub(super) struct AttachLock {
     queue: VecDeque<Waiter>,
     /// The client whose request is in flight.
     calling: Option<Waiter>,
+    /// Those who wait for a turn without the lock, by the numbers of their timers.
+    put_off: BTreeMap<u64, (Waiter, v1::Queued)>,
 }
 
 impl World {
@@ -39,8 +49,34 @@ impl World {
         client: AttachFor,
         arriving: Option<&Arriving>,
     ) {
-        let waiter = Waiter { conn, attaching: Attaching::new(client, arriving), has_lock: false };
+        let waiter = Waiter {
+            asker: Asker::Client(conn),
+            attaching: Attaching::new(client, arriving),
+            has_lock: false,
+        };
         self.take_attach_step(index, waiter, AttachStep::Ask);
+    }
+
+    pub(super) fn ask_for_turn(&mut self, index: usize, volume: VolumeId) {
+        let attaching = Attaching::new(AttachFor::Turn(volume), None);
+        let waiter = Waiter { asker: Asker::Turn(volume), attaching, has_lock: false };
+        self.take_attach_step(index, waiter, AttachStep::Ask);
+    }
+
+    pub(super) fn ask_for_turn_again(&mut self, index: usize, number: u64) {
+        let Some(running) = self.running_gateway(index) else { return };
+        if let Some((waiter, _)) = running.attach_lock.put_off.remove(&number) {
+            self.take_attach_step(index, waiter, AttachStep::Ask);
+        }
+    }
+
+    /// Lets those ask again for whom the view has news.
+    pub(super) fn wake_queued(&mut self, index: usize) {
+        let Some(Running { attach_lock, router, .. }) = self.running_gateway(index) else { return };
+        let due = attach_lock.put_off.iter().filter(|(_, (_, queued))| router.has_news_for(queued));
+        for number in due.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.arm_gateway_at(index, self.now, Due::AskAgain(number));
+        }
     }
 
     pub(super) fn take_attach_step(&mut self, index: usize, mut waiter: Waiter, step: AttachStep) {
@@ -65,9 +101,16 @@ impl World {
                 assert!(other.is_none(), "A4: two requests to attach are in flight");
                 self.send_attach(index, *request);
             }
+            AttachStep::Wait(queued) => {
+                let number = running.next_number();
+                running.attach_lock.put_off.insert(number, (waiter, queued));
+                let at = self.gateway_moment(index) + v1::Queued::ASK_EVERY;
+                self.arm_gateway(index, at, Due::AskAgain(number));
+                self.wake_queued(index);
+            }
             AttachStep::Unwrap(keys) => self.fetch_keys(index, KeyWork::Client(waiter, keys)),
             AttachStep::Start(reply) => self.start_attachment(index, waiter, *reply),
-            AttachStep::Done => self.continue_after_attach(index, waiter.conn, Ok(None)),
+            AttachStep::Done => self.continue_after_attach(index, waiter.asker, Ok(None)),
         }
         self.pass_lock_on(index);
     }
@@ -76,7 +119,13 @@ impl World {
         while let Some(running) = self.running_gateway(index).filter(|running| !running.attach_lock.is_held)
             && let Some(waiter) = running.attach_lock.queue.pop_front()
         {
-            if running.nbd_sessions.contains_key(&waiter.conn) || running.logins.contains_key(&waiter.conn) {
+            let is_there = match waiter.asker {
+                Asker::Client(conn) => {
+                    running.nbd_sessions.contains_key(&conn) || running.logins.contains_key(&conn)
+                }
+                Asker::Turn(_) => true,
+            };
+            if is_there {
                 running.attach_lock.is_held = true;
                 self.take_attach_step(index, Waiter { has_lock: true, ..waiter }, AttachStep::Ask);
             }
@@ -109,20 +158,22 @@ impl World {
         }
         running.attach_lock.is_held = false;
         let error = OpenError::new(OpenErrorKind::Unavailable, "not attached");
-        self.end_attach(index, waiter.conn, |_, _| Err(error));
+        self.end_attach(index, waiter.asker, |_, _| Err(error));
         self.pass_lock_on(index);
     }
 
     fn start_attachment(&mut self, index: usize, waiter: Waiter, reply: v1::AttachReply) {
-        let Waiter { conn, attaching, .. } = waiter;
+        let Waiter { asker, attaching, .. } = waiter;
         let shard = self.place(index, &reply);
         self.tell_shard(index, shard, move |world| {
-            world.end_attach(index, conn, |running, now| {
+            world.end_attach(index, asker, |running, now| {
                 let volume = reply.volume.as_ref().map(|volume| VolumeId(volume.id));
                 running.unchecked.extend(volume);
                 let RunningShard { core, control, connections, .. } = &mut running.shards[shard.0];
                 let result = attaching.start(control, core, connections, reply, now);
-                if running.nbd_sessions.get(&conn).is_some_and(|session| session.arriving.is_some()) {
+                if let Asker::Client(conn) = asker
+                    && running.nbd_sessions.get(&conn).is_some_and(|session| session.arriving.is_some())
+                {
                     let is_used = volume.is_none_or(|volume| connections.nbd_peers().contains_key(&volume));
                     assert!(is_used, "A5: a heartbeat would call the volume unused");
                 }
@@ -134,20 +185,24 @@ impl World {
     fn end_attach(
         &mut self,
         index: usize,
-        conn: ConnId,
+        asker: Asker,
         event: impl FnOnce(&mut Running, Moment) -> Result<Option<v1::Redirect>, OpenError>,
     ) {
         let Some(result) = self.gateway_event(index, event) else { return };
         self.note_all_generations(index);
-        self.continue_after_attach(index, conn, result);
+        self.continue_after_attach(index, asker, result);
     }
 
     pub(super) fn continue_after_attach(
         &mut self,
         index: usize,
-        conn: ConnId,
+        asker: Asker,
         result: Result<Option<v1::Redirect>, OpenError>,
     ) {
+        let conn = match asker {
+            Asker::Client(conn) => conn,
+            Asker::Turn(volume) => return self.has_asked_for_turn(index, volume),
+        };
         if self.running_gateway(index).is_some_and(|running| running.logins.contains_key(&conn)) {
             self.advance_login(index, conn, LoginEvent::Attached(result));
         } else {

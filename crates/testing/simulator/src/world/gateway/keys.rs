@@ -44,7 +44,7 @@ impl World {
             KeyWork::Client(waiter, _) if has_failed => {
                 mark!("encryption.client_lacks_key");
                 let error = OpenError::new(OpenErrorKind::Denied, "no key");
-                self.continue_after_attach(index, waiter.conn, Err(error));
+                self.continue_after_attach(index, waiter.asker, Err(error));
             }
             KeyWork::Client(mut waiter, keys) => {
                 let step = waiter.attaching.on_keys(ciphers(&keys));

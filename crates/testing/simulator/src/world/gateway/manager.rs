@@ -62,6 +62,7 @@ impl World {
         let Some(running) = self.running_gateway(index) else { return };
         running.router.on_view(view.clone());
         running.router.shards().for_each(|shard| self.show_view(index, shard));
+        self.wake_queued(index);
     }
 
     pub(super) fn show_view(&mut self, index: usize, shard: Shard) {
