@@ -74,7 +74,8 @@ impl Terms {
     }
 
     fn continues(&self, told: &Description) -> bool {
-        self.keeps_data && told.attachment.continues()
+        // A shared volume's later turns continue the one that the client was told, even if that was the first.
+        self.keeps_data && (told.is_shared || told.attachment.continues())
     }
 
     fn replaces(&self, former: &Self) -> bool {

@@ -60,6 +60,15 @@ fn a_change_of_a_volume_closes_the_connections_that_it_concerns() {
 }
 
 #[test]
+fn a_loss_in_a_later_turn_closes_a_connection_from_the_first() {
+    let told = Description { is_shared: true, ..described(1, 3, 3) };
+    let mut connections = Connections::default();
+    let (id, _) = connections.add(Rc::new(Connection::to_volume(&told, Some(told), keeping()).unwrap()));
+    assert_eq!(connections.on_lossy(VolumeId(1)).len(), 1);
+    assert!(connections.get(&id).is_none());
+}
+
+#[test]
 fn a_client_counts_while_it_is_on_its_way() {
     let mut connections = Connections::<Connection>::default();
     let client = Arriving::from("local");

@@ -101,7 +101,7 @@ impl Core {
         match (shared.stage, self.volumes.get_mut(&id)) {
             // T4
             (Stage::Yielded, _) if is_flush => {
-                self.outputs.push(Output::Reply(request.ticket, Ok(Reply::Done)))
+                self.outputs.push(Output::Reply(request.ticket, Ok(Reply::Done)));
             }
             // As on any volume, it goes ahead of the requests that wait for limits.
             (Stage::Serving(_), Some(volume)) if is_flush => {
