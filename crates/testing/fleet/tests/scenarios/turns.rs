@@ -173,6 +173,16 @@ fn a_fence_waits_for_the_holder_to_be_exclusive_and_does_not_disturb_it() {
     assert_eq!(runs(&fleet), [Some(2), None, Some(3)]);
 }
 
+#[test]
+fn a_turn_that_its_gateway_never_learned_of_holds_up_no_fence() {
+    let mut fleet = sharing(Layout { checks_watches: false, ..LAYOUT });
+    fleet.gateways[1].is_watch_stalled = true;
+    pass_to(&mut fleet, 2);
+    fleet.call(fence_of(&fleet, "gateway-1")).unwrap();
+    fleet.until(MINUTE, |fleet| vm(fleet).access.fencing().is_none());
+    assert_eq!(runs(&fleet), [Some(2), None]);
+}
+
 fn copy_of_state(fleet: &Fleet) -> State {
     State::decode(&fleet.state().encode()).unwrap()
 }
