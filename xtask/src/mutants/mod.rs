@@ -27,13 +27,19 @@ pub(crate) const SEEDS: u64 = 1000;
 const CANARY_SEEDS: u64 = 30;
 
 /// Parts of the simulator's messages, and the checkers that they come from. The first match counts.
-const CHECKERS: [(&str, &str); 37] = [
+const CHECKERS: [(&str, &str); 43] = [
     ("differs from its snapshot", "backups equal their snapshots"),
     ("is not whole", "backups are whole"),
     ("was reported as", "backups are listed as reported"),
     ("numbers of attempts", "attempts have rising numbers"),
     ("which no backup needs", "collections leave nothing"),
     ("jobs of movers do not end", "liveness: jobs end"),
+    ("a request is served in turn", "turns are orderly"),
+    ("is yielded, but", "turns are orderly"),
+    ("is disturbed", "turns are orderly"),
+    ("after its fence", "fenced is shut out"),
+    ("waiting requests are not served", "liveness: turns go on"),
+    ("keeps its turn", "liveness: turns go on"),
     ("nothing has rotted", "only rot damages"),
     ("but shows up in volume", "volumes are isolated"),
     ("no order explains", "linearizable"),

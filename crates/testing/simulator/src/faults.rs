@@ -106,6 +106,12 @@ pub(crate) enum Kind {
     HandOver,
     /// Clients move to a gateway that reaches no storage node yet, lose it, and return to the one that it replaces.
     TurnBack,
+    /// A gateway's publication of a shared volume is withdrawn. It gets a new one if its clients stay.
+    Fence,
+    /// A gateway's views come late while its calls go through, so it does not hear that it must yield.
+    StallViews,
+    /// A volume's clients hang up, whatever they are waiting for.
+    KillClients,
     KillMover,
     /// A mover stops until others have taken over its jobs, and finds that days have passed.
     PauseMover,
@@ -134,6 +140,8 @@ impl Kind {
                 | Kind::Limit
                 | Kind::LeaveUnread
                 | Kind::HandOver
+                | Kind::Fence
+                | Kind::KillClients
         )
     }
 }
@@ -174,6 +182,8 @@ pub(crate) enum Fault {
     Standbys,
     Conversion(VolumeId, Series, JobId),
     Demotion(VolumeId),
+    Migrations,
+    AtSwitch(VolumeId),
 }
 
 impl World {
@@ -348,6 +358,9 @@ impl World {
             Kind::LeaveUnread => self.leave_unread(volume, 2 * time),
             Kind::TurnBack => self.stalled_take_over(volume, time),
             Kind::HandOver => self.hand_over(volume, gateway),
+            Kind::Fence => self.fence_some_gateway(victims),
+            Kind::StallViews => self.stall_views(gateway),
+            Kind::KillClients => self.send_clients_away(volume, self.now + time),
             Kind::TroubleOne => self.trouble_one(victims, time),
             Kind::KillMover | Kind::PauseMover | Kind::CutMover => self.trouble_mover(kind, time),
             Kind::BucketAway => self.bucket.away_until = self.now + time,
@@ -533,6 +546,8 @@ impl World {
             Fault::Rotation => self.rotate(),
             Fault::Readers(volume) => self.read_snapshots(volume, a),
             Fault::Sources => self.act_on_sources(),
+            Fault::Migrations => self.act_on_guests(),
+            Fault::AtSwitch(volume) => self.strike_at_switch(volume, a),
             Fault::Rewrap => self.rewrap(),
             Fault::Backups => self.act_on_backups(),
             Fault::Rollback(volume, snapshot) => self.roll_back_volume(volume, snapshot),

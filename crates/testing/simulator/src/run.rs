@@ -1,6 +1,6 @@
 //! One run: sets up a cluster from a seed, causes faults, heals everything, and checks what must hold then.
 
-use crate::checker::{self, backups_are_whole, repairs_end, slowness_is_explained};
+use crate::checker::{self, backups_are_whole, repairs_end, slowness_is_explained, turns_go_on};
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
@@ -19,7 +19,7 @@ const SETUP_MAX: Nanos = 20 * SECOND;
 /// Faults end after this time, even if clients have made fewer requests than planned.
 const FAULTS_MAX: Nanos = 60 * SECOND;
 /// Liveness: how long it may take until everything works again after the last fault.
-const HEALING_MAX: Nanos = 60 * SECOND;
+pub(crate) const HEALING_MAX: Nanos = 60 * SECOND;
 /// How long the cluster may take to get around lasting defects, and how long it must then leave all copies where they are.
 const REPAIRS_MAX: Nanos = 120 * SECOND;
 const REST_MIN: Nanos = 20 * SECOND;
@@ -94,6 +94,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.has_backups() {
         world.act_on_backups();
     }
+    if world.setup.shared {
+        world.act_on_guests();
+    }
     if world.setup.has_standbys {
         world.act_on_standbys();
     }
@@ -123,10 +126,16 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.fills {
         make_room(world)?;
     }
+    if world.setup.shared {
+        turns_go_on::serve_waiting(world)?;
+    }
     until(world, HEALING_MAX, "not everything works again", |world| {
         world.open_closed_volumes();
         is_well(world)
     })?;
+    if world.setup.shared && !world.setup.only_migrates {
+        turns_go_on::contend(world)?;
+    }
     if world.setup.has_short_attachments {
         checker::copies_outlast_attachments::run(world, step)?;
     }
@@ -233,7 +242,7 @@ fn finish_backups(world: &mut World) -> Result<(), String> {
         .try_for_each(|series| backups_are_whole::nothing_is_unneeded(world, series))
 }
 
-fn step(world: &mut World, time: Nanos) -> Result<(), String> {
+pub(crate) fn step(world: &mut World, time: Nanos) -> Result<(), String> {
     world.run_until(world.now + time);
     world.memory_peak = world.memory_peak.updated(world);
     let problem = world.observer.problem();
@@ -241,7 +250,7 @@ fn step(world: &mut World, time: Nanos) -> Result<(), String> {
 }
 
 /// Runs the world until a condition holds.
-fn until(
+pub(crate) fn until(
     world: &mut World,
     at_most: Nanos,
     otherwise: &str,

@@ -87,6 +87,20 @@ const READERS: [(Kind, u64); 8] = [
     (Kind::PowerAllNodes, 1),
 ];
 
+/// The scenario with shared volumes (`world/sharing.rs`), and what it adds to [`DEFAULT`].
+const TURNS: &str = "turns";
+const TURN_FAULTS: [(Kind, u64); 7] = [
+    (Kind::Fence, 12),
+    (Kind::StallViews, 4),
+    (Kind::KillClients, 10),
+    (Kind::PowerAllNodes, 2),
+    (Kind::PowerEverything, 2),
+    (Kind::Limit, 3),
+    (Kind::Leave, 2),
+];
+/// The scenario in which a guest migrates again and again, and nothing fails.
+const MIGRATIONS: &str = "migrations";
+
 /// The scenario whose snapshots are read while their blocks and map entries rot.
 const ROTTEN_READERS: &str = "rotten-readers";
 const ROTTEN: [(Kind, u64); 7] = [
@@ -105,6 +119,7 @@ const FAMILIES: &[(&str, &[Kind])] = &[
     (SLOW, &[]),
     (NEIGHBOURS, &[]),
     (DIAGNOSES, &[]),
+    (MIGRATIONS, &[]),
     (
         "network",
         &[Kind::BreakConnections, Kind::Partition, Kind::OneWayPartition, Kind::IsolateNode, Kind::SlowLink],
@@ -569,6 +584,7 @@ impl Scenario {
             "power" => POWER.to_vec(),
             "readers" => [&DEFAULT[..], &READERS].concat(),
             ROTTEN_READERS => ROTTEN.to_vec(),
+            TURNS => [&DEFAULT[..], &TURN_FAULTS].concat(),
             POLICIES => {
                 [&DEFAULT[..], &[(Kind::Policy, 4), (Kind::ReadSnapshot, 4), (Kind::Leave, 4)]].concat()
             }
@@ -599,7 +615,7 @@ impl Scenario {
         let volumes = match name {
             // These need all requests of a run in one place: a plan, a rotten extent, or a queue that grows.
             MOMENTS | SLOW | "rot" | "tails" | "outages" | ROTTEN_READERS => vec![1],
-            REATTACHMENTS => vec![1],
+            REATTACHMENTS | MIGRATIONS => vec![1],
             DEFECTS => vec![1, 1, 1, 2],
             NEIGHBOURS | DIAGNOSES => vec![3],
             "groups" | "regroups" => vec![2, 2, 3],
@@ -640,7 +656,7 @@ impl Scenario {
 
     /// All names without a prefix.
     fn names() -> Vec<&'static str> {
-        let plain = ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES];
+        let plain = ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES, TURNS];
         plain.into_iter().chain(FAMILIES.iter().map(|(name, _)| *name)).collect()
     }
 
@@ -672,6 +688,17 @@ impl Scenario {
     /// Whether volumes can only be opened under a publication.
     pub(crate) fn guards(&self) -> bool {
         self.base() == FENCES
+    }
+
+    /// Whether gateways take turns on the volumes. Those are not served over iSCSI.
+    pub(crate) fn shares(&self) -> bool {
+        self.only_migrates()
+            || (self.weights.iter().any(|(kind, _)| *kind == Kind::Fence) && !self.has_iscsi())
+    }
+
+    /// Whether nothing happens but migrations.
+    pub(crate) fn only_migrates(&self) -> bool {
+        self.base() == MIGRATIONS
     }
 
     /// Whether all disks are slower than the clients.

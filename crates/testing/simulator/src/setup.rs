@@ -123,6 +123,10 @@ pub(crate) struct Setup {
     pub(crate) trims: bool,
     /// Whether volumes can only be opened under a publication.
     pub(crate) guarded: bool,
+    /// Whether gateways take turns on them.
+    pub(crate) shared: bool,
+    /// Whether nothing happens but migrations.
+    pub(crate) only_migrates: bool,
     /// Whether faults hit one storage node only, always the same.
     pub(crate) troubles_one: bool,
     /// Whether nothing fails but the link to one storage node, always the same.
@@ -258,6 +262,8 @@ impl Setup {
             fills: false,
             trims: scenario.trims(),
             guarded: scenario.guards(),
+            shared: scenario.shares(),
+            only_migrates: scenario.only_migrates(),
             troubles_one: scenario.troubles_one(),
             only_cuts_a_link: scenario.only_cuts_a_link(),
             has_defects: scenario.has_defects(),
@@ -282,6 +288,7 @@ impl Setup {
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         let setup = if setup.has_short_attachments { setup.with_slow_copies(random) } else { setup };
         let setup = if setup.only_cuts_a_link { setup.with_patient_clients() } else { setup };
+        let setup = if setup.shared { setup.with_turns(random) } else { setup };
         let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
         let setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
         let mut setup = if scenario.has_backups { setup.with_backups(random) } else { setup };
@@ -305,6 +312,26 @@ impl Setup {
     /// The same set-up with clients that wait for a cut to be noticed, and whose gateways are all on one side of it.
     fn with_patient_clients(self) -> Self {
         Self { client_timeout: 20 * SECOND, local_gateways: false, nodes: self.replicas, ..self }
+    }
+
+    /// The same set-up with clients for two machines or more. They take their time, so that a run has many turns.
+    fn with_turns(mut self, random: &mut Random) -> Self {
+        self.volumes.iter_mut().for_each(|volume| volume.clients = volume.clients.max(2));
+        self.request_gap = random.pick(&[5, 10, 20]) * MILLISECOND * self.volumes.len() as u64;
+        if self.only_migrates {
+            // The bound on waiting is for a healthy cluster, with leases of the real length.
+            return Self {
+                timing: Timing::default(),
+                delay: (50 * MICROSECOND, 500 * MICROSECOND),
+                disk_latency: 100 * MICROSECOND,
+                client_timeout: 4 * SECOND,
+                ..self
+            };
+        }
+        self.fault_gap *= 3;
+        self.has_reconnects = random.one_in(2);
+        self.client_timeout = random.pick(&[1, 4, 8]) * SECOND;
+        if self.volumes.len() == 1 && random.one_in(3) { self.with_slow_copies(random) } else { self }
     }
 
     /// The same set-up, and it surely has groups. It runs longer, because each takes several calls to the managers.

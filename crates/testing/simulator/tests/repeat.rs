@@ -11,7 +11,9 @@ fn digest(scenario: &str, seed: u64) -> (u64, u64, u64) {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    for scenario in ["default", "power", "wipes", "replacements", "rot", "moments", "iscsi", "restores"] {
+    for scenario in
+        ["default", "power", "wipes", "replacements", "rot", "moments", "iscsi", "restores", "turns"]
+    {
         let runs = || [1, 2].map(|seed| digest(scenario, seed));
         let first = runs();
         assert_eq!(first, runs(), "scenario {scenario}");

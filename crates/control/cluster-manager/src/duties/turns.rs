@@ -9,7 +9,7 @@ use crate::live::{Live, Presence};
 use crate::view::View;
 use quoin_cluster::commands::NameSuccessor;
 use quoin_cluster::{Attachment, ClusterTime, Command, State, Volume};
-use quoin_types::{Epoch, GatewayId, VolumeId};
+use quoin_types::{Epoch, GatewayId, VolumeId, mark};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -83,6 +83,7 @@ impl Duty for Turns {
                 .is_some_and(|next| self.0.get(&volume.id).and_then(|queue| queue.asker(next)).is_none())
         };
         let clear = |volume: &Volume| {
+            mark!("turns.successor_gave_up");
             Command::from(NameSuccessor { volume: volume.id, gateway: None, expected_epoch: volume.epoch })
         };
         state.tended_volumes().filter(has_given_up).take(AT_ONCE).map(clear).collect()
@@ -190,6 +191,7 @@ impl Queue {
             return Verdict::Wait(format!("gateway {} has not yielded yet", holder.gateway));
         }
         if holds_on {
+            mark!("turns.not_yielded_in_time");
             self.penalties.insert(holder.gateway.clone(), live.now());
         }
         Verdict::Attach

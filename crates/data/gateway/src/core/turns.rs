@@ -10,7 +10,7 @@ pub(super) use shared::SharedVolume;
 use super::{Attachment, ClientOperation, Core, Output, Reply, VolumeSpec};
 use quoin_api::measured::Period;
 use quoin_cipher::Cipher;
-use quoin_types::{Epoch, Moment, VolumeId};
+use quoin_types::{Epoch, Moment, VolumeId, mark};
 use shared::Stage;
 
 /// A shared volume that is published to this gateway, as the managers' view shows it.
@@ -44,6 +44,7 @@ impl Core {
         let shared =
             self.shared.entry(id).or_insert_with(|| SharedVolume::new(&spec, turn, &self.budget, now));
         if turn.unbroken_since > shared.turn.epoch {
+            mark!("turns.run_ended_unseen");
             // No client of the former run will be served, so what they were told no longer counts.
             shared.size_bytes = spec.size_bytes;
         }
@@ -101,6 +102,7 @@ impl Core {
         match (shared.stage, self.volumes.get_mut(&id)) {
             // T4
             (Stage::Yielded, _) if is_flush => {
+                mark!("turns.flush_between_turns");
                 self.outputs.push(Output::Reply(request.ticket, Ok(Reply::Done)));
             }
             // As on any volume, it goes ahead of the requests that wait for limits.

@@ -11,6 +11,10 @@ pub(crate) fn request_has_begun(told: &Description, is_named: bool, core: &Core)
     {
         return Err(format!("a request for epoch {} runs in epoch {}", told.attachment.epoch, own.epoch));
     }
+    // T6: such a request only waits until its connection is closed.
+    if core.last_turn(told.id).is_some_and(|turn| told.attachment.epoch < turn.unbroken_since) {
+        return Ok(());
+    }
     if is_named && core.size_bytes(told.id).is_some_and(|size_bytes| size_bytes != told.size_bytes) {
         return Err(format!("a client has not learned that volume {} has grown", told.id));
     }

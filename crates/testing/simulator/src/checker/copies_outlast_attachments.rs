@@ -5,6 +5,7 @@
 
 use crate::queue::{MILLISECOND, Nanos};
 use crate::world::{Process, World};
+use quoin_cluster::Volume;
 use quoin_types::VolumeId;
 
 /// At the scenario's rate, this is enough for a quarter of a segment.
@@ -20,20 +21,33 @@ type Step = fn(&mut World, Nanos) -> Result<(), String>;
 pub(crate) fn run(world: &mut World, step: Step) -> Result<(), String> {
     let Some(volume) = world.volumes.keys().find_map(|id| world.managers.volume(*id)) else { return Ok(()) };
     let id = volume.id;
+    counts(world, volume).into_iter().try_for_each(|replicas| change(world, id, replicas, step))
+}
+
+/// The numbers of copies that a volume goes through to get a new one.
+pub(super) fn counts(world: &World, volume: &Volume) -> [u32; 2] {
     let fewer = volume.settings.replicas.min(world.setup.nodes as u32 - 1);
-    [fewer, fewer + 1].into_iter().try_for_each(|replicas| change(world, id, replicas, step))
+    [fewer, fewer + 1]
+}
+
+/// Asks for this number of copies, unless a change is in progress; `true` once the volume has them.
+pub(super) fn reach_count(world: &mut World, id: VolumeId, replicas: u32) -> bool {
+    let Some(volume) = world.managers.volume(id) else { return true };
+    if !volume.is_changing() {
+        if volume.segments.iter().all(|segment| segment.voters().count() == replicas as usize) {
+            return true;
+        }
+        world.set_replicas(id, replicas);
+    }
+    false
 }
 
 fn change(world: &mut World, id: VolumeId, replicas: u32, step: Step) -> Result<(), String> {
     let restart_at = world.fault_random.between(2, 8) as u32;
     world.workload.active = false;
     for attachment in 0..ATTACHMENTS_MAX {
-        let Some(volume) = world.managers.volume(id) else { return Ok(()) };
-        if !volume.is_changing() {
-            if volume.segments.iter().all(|segment| segment.voters().count() == replicas as usize) {
-                return Ok(());
-            }
-            world.set_replicas(id, replicas);
+        if reach_count(world, id, replicas) {
+            return Ok(());
         }
         if attachment == restart_at {
             restart_learners(world, id);

@@ -37,6 +37,8 @@ pub(crate) mod standbys_follow;
 mod stewards_serve_nobody;
 mod survivors_are_whole;
 mod swaps_are_atomic;
+pub(crate) mod turns_are_orderly;
+pub(crate) mod turns_go_on;
 mod volume;
 mod volumes_are_isolated;
 pub(crate) mod volumes_share_fairly;
@@ -111,7 +113,7 @@ impl Run<'_> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Acknowledged<'a> {
     pub(crate) volume: VolumeId,
-    /// The epoch of the client's session.
+    /// The epoch of the client's session, or the turn that has served the request.
     pub(crate) epoch: u64,
     /// When the client sent the request.
     pub(crate) start: Nanos,
@@ -200,6 +202,10 @@ impl Observer {
                 for block in plain.chunks(BLOCK_BYTES as usize) {
                     let value = u64::from_le_bytes(block[..8].try_into().unwrap_or_default());
                     if value != 0 {
+                        if !self.was_sent(value) {
+                            let result = self.of(segment.volume).turns.sends(value, write.epoch.0);
+                            self.note(result);
+                        }
                         // Only a fill sends several blocks that were sent before.
                         if *self.sent.entry(value).or_insert(sent) != sent && write.checksums.len() > 1 {
                             self.fills.sent(sent);

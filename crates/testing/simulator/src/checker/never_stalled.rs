@@ -4,6 +4,8 @@
 //!
 //! If the link to one of two copies is cut, clients wait until the gateway has noticed, and little longer (rule C3).
 //!
+//! Without faults, no request waits for more than a second while its guest migrates (rule T2).
+//!
 //! If all disks are slower than the clients, every request waits a little, none for long, and no copy is disconnected.
 
 use crate::queue::{MILLISECOND, Nanos, SECOND};
@@ -19,6 +21,9 @@ const CUT_PAUSE_MAX: Nanos = 4 * SECOND;
 
 /// The longest that a client may have to wait, whatever happens to one storage node.
 pub(crate) fn bound(setup: &Setup) -> Nanos {
+    if setup.only_migrates {
+        return SECOND;
+    }
     let (_, delay) = setup.delay;
     let disk = SLOWEST_SYNC * setup.disk_latency;
     let hedge = setup.timing.hedge_max.as_nanos() as Nanos;
@@ -68,6 +73,7 @@ pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
     // After a clone or a rollback, requests also wait for an attach and for fills, each with syncs of its own.
     let is_bounded = setup.troubles_one
         || setup.only_cuts_a_link
+        || setup.only_migrates
         || (setup.disk_writes_per_second.is_some() && !setup.has_sources);
     if !is_bounded || waited <= bound {
         return Ok(());

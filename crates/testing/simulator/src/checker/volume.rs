@@ -12,6 +12,7 @@ use super::snapshots_never_change::Readings;
 use super::sources_are_inherited::{Contents, Eras};
 use super::stewards_serve_nobody::Stewards;
 use super::swaps_are_atomic::{self, Swap};
+use super::turns_are_orderly::Turns;
 use crate::queue::Nanos;
 use quoin_cluster::Volume;
 use quoin_history::History;
@@ -23,6 +24,7 @@ use std::collections::BTreeSet;
 pub(crate) struct VolumeObserver {
     pub(crate) history: History,
     pub(crate) fences: Fences,
+    pub(crate) turns: Turns,
     pub(crate) abandoned: AbandonedWrites,
     pub(crate) replaced: ReplacedWrites,
     pub(crate) swaps: Vec<Swap>,
@@ -42,6 +44,7 @@ impl VolumeObserver {
     pub(super) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
         self.stewards.volume_is(volume);
         self.fences.volume_is(volume, now);
+        self.turns.volume_is(volume);
         self.windows.volume_is(volume, now);
         self.eras.volume_is(volume, now);
         // Only a loss that users can learn of excuses a missing write, whether a steward found it or a client's gateway.

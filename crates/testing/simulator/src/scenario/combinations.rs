@@ -1,6 +1,6 @@
 //! Which prefixes go with which scenarios.
 
-use super::{CUT_LINK, DIAGNOSES, NEIGHBOURS, Scenario};
+use super::{CUT_LINK, DIAGNOSES, MIGRATIONS, NEIGHBOURS, Scenario};
 
 /// What may happen to volumes besides a scenario's faults. Each also goes with encryption.
 const PREFIXES: [&str; 6] = ["", "clones-", "backups-", "backups-clones-", "restores-", "standbys-"];
@@ -27,6 +27,9 @@ impl Scenario {
             "trouble" | CUT_LINK if self.has_sources => Some(
                 "it bounds how long clients wait, but after a clone or a rollback they also wait for an attach",
             ),
+            MIGRATIONS if self.has_sources || self.has_backups => {
+                Some("it bounds how long clients wait, but turns also wait for snapshots and fills")
+            }
             _ => None,
         }
     }

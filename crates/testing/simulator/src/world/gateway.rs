@@ -394,7 +394,7 @@ impl World {
                     self.hang_up_later(index, &closed);
                 }
                 Output::AskForTurn(volume) => self.arm_gateway_at(index, self.now, Due::AskForTurn(volume)),
-                Output::TurnReady(volume) => self.arm_gateway_at(index, self.now, Due::ServeTurn(volume)),
+                Output::TurnReady(volume) => self.prepare_turn(index, volume),
                 Output::Yielded(yielded) => self.report_yield(index, yielded),
                 Output::Locate(of) => self.locate(index, of),
                 Output::Unwrap(volume, keys) => self.fetch_keys(index, KeyWork::Steward(shard, volume, keys)),
@@ -441,6 +441,9 @@ impl World {
     }
 
     pub(super) fn gateway_conn_ended(&mut self, index: usize, conn: ConnId) {
+        if self.overlooks_hang_up(index, conn) {
+            return;
+        }
         self.end_nbd_session(index, conn);
         self.initiator_is_gone(index, conn);
         self.node_session_ended(index, conn);

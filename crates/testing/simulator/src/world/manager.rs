@@ -3,6 +3,7 @@
 
 use super::network::Machine;
 use super::{Event, Process, World};
+use crate::checker::turns_are_orderly;
 use crate::clock::Clock;
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
@@ -275,6 +276,7 @@ impl World {
         }
         if let Some(before) = self.managers.update_from(index) {
             self.follow_policy(&before);
+            self.fail_if(turns_are_orderly::fences_spare_others(self, &before));
             for volume in self.managers.volumes() {
                 self.observer.volume_is(volume, self.managers.keep_outdated, self.now);
             }
@@ -482,6 +484,13 @@ impl World {
     pub(crate) fn repeat_view(&mut self, who: Process) {
         if let Some(watcher) = self.managers.watchers.get_mut(&who) {
             watcher.seen = None;
+        }
+    }
+
+    /// The views that a process is sent from now on do not arrive before this time.
+    pub(super) fn hold_views(&mut self, who: Process, until: Nanos) {
+        if let Some(watcher) = self.managers.watchers.get_mut(&who) {
+            watcher.arrival = watcher.arrival.max(until);
         }
     }
 

@@ -18,6 +18,9 @@ impl World {
     /// for that gateway, as Kubernetes does for a pod that has moved.
     pub(super) fn before_attach(&mut self, gateway: usize, name: &str) {
         let Some(known) = self.managers.volume_named(name) else { return };
+        if known.settings.shared {
+            return self.publish_for_clients(known.id, gateway);
+        }
         let is_wanted = self.volumes.contains_key(&known.id) && self.wanted_gateway(known.id) == gateway;
         let (gateway, volume) = (&self.gateways[gateway].name, self.volume_ref(known.id));
         if !is_wanted || volume.is_none() || known.access.admits(gateway) {

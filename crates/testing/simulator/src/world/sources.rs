@@ -42,7 +42,8 @@ impl World {
         if self.healed {
             return;
         }
-        let wait = self.fault_random.wait(ACTION_GAP);
+        // A shared volume's rollback keeps its clients away for longer.
+        let wait = self.fault_random.wait(if self.setup.shared { 4 * ACTION_GAP } else { ACTION_GAP });
         self.end_later(Fault::Sources, 0, 0, wait);
         let id = self.fault_random.pick(&self.volume_ids());
         self.act_on(id);
@@ -123,7 +124,7 @@ impl World {
             name: format!("clone-{}", self.clones.count),
             segments: size_bytes.div_ceil(segment_bytes) as u32 + u32::from(random.permille(100)),
             segment_bytes,
-            clients: random.between(1, 3) as usize,
+            clients: random.between(1, 3) as usize + usize::from(self.setup.shared),
             key: (self.setup.has_keys && random.permille(700)).then(|| random.pick(&KEY_NAMES)),
             ..self.volumes[&like].setup.clone()
         };
@@ -139,6 +140,7 @@ impl World {
 
     /// The managers learn during the wait that the clients have left. Those come back at any step of the action.
     pub(super) fn clear_volume_for(&mut self, action: Fault, id: VolumeId, wait: Nanos) {
+        let wait = wait + self.unpublish_if_shared(id);
         let away = wait + self.fault_random.between(30, 300) * MILLISECOND;
         self.send_clients_away(id, self.now + away);
         self.end_later(action, 0, 0, wait);

@@ -93,8 +93,9 @@ impl World {
 
     fn when_unused(&mut self, id: VolumeId, action: Fault) {
         if self.volumes.contains_key(&id) {
-            self.send_clients_away(id, self.now + LEAVING + AWAY);
-            self.end_later(action, 0, 0, LEAVING);
+            let wait = LEAVING + self.unpublish_if_shared(id);
+            self.send_clients_away(id, self.now + wait + AWAY);
+            self.end_later(action, 0, 0, wait);
         }
     }
 

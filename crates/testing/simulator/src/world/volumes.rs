@@ -63,6 +63,7 @@ impl World {
             segment_bytes: setup.segment_bytes,
             min_replicas: setup.min_replicas,
             guarded: self.setup.guarded,
+            shared: self.setup.shared,
             encrypt: setup.key.unwrap_or_default().to_owned(),
             ..Default::default()
         }

@@ -1,7 +1,7 @@
 //! What NBD clients do that stand for a device of `quoin attach`. They name their connections, leave them while requests
 //! are under way, and repeat the writes. They rely on all their writes, flushed or not, until a gateway says otherwise.
 
-use super::{Client, Pending, Protocol, is_whole_blocks};
+use super::{Pending, Protocol, is_whole_blocks};
 use crate::checker::clients_are_not_misled;
 use crate::checker::replaced_writes_undo_nothing::Left;
 use crate::queue::MILLISECOND;
@@ -84,8 +84,8 @@ impl World {
     }
 
     /// A gateway is about to acknowledge a write or a flush.
-    pub(super) fn check_device(&mut self, index: usize) {
-        let Client { volume, epoch, .. } = self.clients[index];
+    pub(super) fn check_device(&mut self, index: usize, epoch: u64) {
+        let volume = self.clients[index].volume;
         let Some(since) = self.clients[index].device.as_ref().and_then(|device| device.since) else { return };
         let result = clients_are_not_misled::acknowledges(&self.observer.of(volume).history, since, epoch);
         self.fail_if(result);

@@ -121,6 +121,7 @@ impl World {
             values: vec![(LOCK, value)],
             expected: Some(expected),
             is_last: false,
+            turn: None,
             before: Before::default(),
         };
         client.pending.insert(client.next_cookie, pending);

@@ -2,11 +2,13 @@
 //! in the volume's history. `requests.rs` chooses the requests.
 
 mod device;
+mod guest;
 mod habits;
 mod initiator;
 mod relay;
 mod requests;
 
+pub(crate) use guest::Role;
 pub(crate) use habits::Habit;
 
 use super::allocated::Before;
@@ -86,6 +88,8 @@ pub(super) struct Pending {
     expected: Option<u64>,
     /// Whether the request belongs to the last round, where none may fail.
     is_last: bool,
+    /// On a shared volume, the turn that has answered it.
+    turn: Option<u64>,
     pub(super) before: Before,
 }
 
@@ -112,6 +116,7 @@ pub(crate) struct Client {
     pub(super) only_reads: bool,
     /// What it does instead of random requests, if anything.
     pub(crate) habit: Option<Habit>,
+    pub(super) role: Role,
     /// How many answers it has got.
     pub(crate) answers: u64,
     conn: Option<ConnId>,
@@ -136,6 +141,7 @@ impl Client {
             bounds: None,
             only_reads: false,
             habit: None,
+            role: Role::Works,
             answers: 0,
             conn: None,
             gateway: 0,
@@ -204,7 +210,9 @@ impl World {
         let Some(conn) = client.conn else { return self.open_export(index) };
         let oldest = client.pending.values().map(|pending| pending.start).min();
         let waits_since = if client.is_connected() { oldest } else { Some(client.opened_at) };
-        if waits_since.is_some_and(|since| self.now - since > client_timeout) {
+        // Once the faults have ended, giving up would hide a request that never gets its turn.
+        let persists = self.setup.shared && self.healed && !client.is_idle();
+        if !persists && waits_since.is_some_and(|since| self.now - since > client_timeout) {
             if self.is_steady(waits_since.unwrap_or_default()) {
                 self.fail_if(never_stalled::timed_out(&self.setup, client_timeout));
             }
@@ -216,11 +224,13 @@ impl World {
             return self.client_conn_ended(index, conn);
         }
         let moves = self.clients[index].gateway != self.clients[index].target;
-        if moves && (self.healed || self.workload.random.permille(300)) {
+        if moves && !persists && (self.healed || self.workload.random.permille(300)) {
             self.close(conn, CALLER);
             return self.client_conn_ended(index, conn);
         }
-        if self.clients[index].is_connected() && self.workload.active {
+        if self.setup.shared && (self.clients[index].role != Role::Works || !self.workload.active) {
+            self.stand_by(index);
+        } else if self.clients[index].is_connected() && self.workload.active {
             if let Some(habit) = self.clients[index].habit {
                 let gap = self.follow_habit(index, habit);
                 let wait = self.workload.random.wait(gap);
@@ -247,7 +257,7 @@ impl World {
     }
 
     /// Disconnects a volume's clients until a given time.
-    pub(super) fn send_clients_away(&mut self, volume: VolumeId, until: Nanos) {
+    pub(crate) fn send_clients_away(&mut self, volume: VolumeId, until: Nanos) {
         self.volume_mut(volume).away_until = until;
         for index in self.clients_of(volume) {
             if let Some(conn) = self.clients[index].conn {
@@ -264,6 +274,9 @@ impl World {
     }
 
     fn open_export(&mut self, index: usize) {
+        if self.clients[index].role == Role::Away {
+            return self.arm_client(index, 20 * MILLISECOND);
+        }
         let volume = &self.volumes[&self.clients[index].volume];
         if volume.away_until > self.now && !self.healed {
             return self.arm_client(index, volume.away_until - self.now);
@@ -328,6 +341,9 @@ impl World {
                 let client = &mut self.clients[index];
                 let export = self.gateways[client.gateway].export(client.volume);
                 (client.epoch, client.size_bytes) = (export.map_or(0, |export| export.epoch.0), size_bytes);
+                if let Some(told) = self.observer.of(client.volume).turns.told.get(&conn) {
+                    client.epoch = *told;
+                }
                 self.device_opens(index);
                 self.arm_client(index, 0);
             }
@@ -371,7 +387,7 @@ impl World {
     }
 
     fn succeeded(&mut self, index: usize, mut pending: Pending, data: &[u8]) {
-        let Client { volume: id, epoch, .. } = self.clients[index];
+        let Acknowledged { volume: id, epoch, .. } = self.acknowledgement(index, &pending);
         let Pending { command, offset, length, before, start, .. } = pending;
         self.workload.answered += 1;
         self.workload.last_open -= u64::from(pending.is_last);
@@ -405,6 +421,7 @@ impl World {
     /// The acknowledgement that answers a client's request now.
     fn acknowledgement<'a>(&self, index: usize, pending: &'a Pending) -> Acknowledged<'a> {
         let Client { volume, epoch, .. } = self.clients[index];
+        let epoch = pending.turn.unwrap_or(epoch);
         let durable = pending.fua || self.volumes[&volume].setup.durability == Durability::WriteThrough;
         Acknowledged { volume, epoch, start: pending.start, end: self.now, values: &pending.values, durable }
     }
@@ -421,7 +438,8 @@ impl World {
         if pending.command != Command::Read {
             let ack = self.acknowledgement(index, pending);
             self.observer.answers(&ack, pending.command == Command::Flush, ran);
-            self.check_device(index);
+            let epoch = ack.epoch;
+            self.check_device(index, epoch);
         }
     }
 

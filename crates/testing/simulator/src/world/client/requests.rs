@@ -66,7 +66,7 @@ impl World {
                 );
             }
             59..=61 => self.ask_zero(index, Command::WriteZeroes, offset, several, fua, false),
-            62..=67 => self.ask(index, Command::Flush, (0, 0), false, Vec::new(), &[], false),
+            62..=67 => self.ask_flush(index),
             68..=70 => self.ask_read(index, extent, extent_bytes.min(size_bytes - extent), false),
             _ => self.ask_read(index, offset, several, false),
         }
@@ -186,6 +186,10 @@ impl World {
         self.ask(index, Command::Read, (offset, length as u32), false, Vec::new(), &[], is_last);
     }
 
+    pub(super) fn ask_flush(&mut self, index: usize) {
+        self.ask(index, Command::Flush, (0, 0), false, Vec::new(), &[], false);
+    }
+
     /// Reads everything, for the last round.
     pub(crate) fn read_everything(&mut self) {
         for (index, size_bytes) in self.largest_views() {
@@ -238,10 +242,24 @@ impl World {
         };
         let (offset, length) = (range.0, u64::from(range.1));
         let volume = client.volume;
+        if self.setup.shared {
+            self.observer.of(volume).turns.written.extend(values.iter().map(|(_, value)| (*value, conn)));
+        }
         let before = self.volume_mut(volume).allocated.requested(command, offset, length);
         self.clients[index].pending.insert(
             cookie,
-            Pending { command, fua, offset, length, start, values, expected: None, is_last, before },
+            Pending {
+                command,
+                fua,
+                offset,
+                length,
+                start,
+                values,
+                expected: None,
+                is_last,
+                turn: None,
+                before,
+            },
         );
         self.workload.requests += 1;
         self.workload.last_open += u64::from(is_last);

@@ -73,6 +73,7 @@ impl World {
     }
 
     fn shard_sees(&mut self, index: usize, Shard(shard): Shard, view: &v1::GatewayView) {
+        self.note_coming_generations(index, view);
         let leaving = self.gateway_event(index, |running, now| {
             let RunningShard { core, control, .. } = &mut running.shards[shard];
             control.on_view(core, view, now)

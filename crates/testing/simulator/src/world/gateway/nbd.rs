@@ -8,7 +8,7 @@ use crate::world::network::{CALLED, ConnId};
 use bytes::BytesMut;
 use quoin_gateway::connections::{Arriving, ClientId, Connection, HasConnection, Terms};
 use quoin_gateway::control::{AttachFor, Description, OpenError};
-use quoin_gateway::core::{Reply, Ticket};
+use quoin_gateway::core::{ClientOperation, Reply, Ticket};
 use quoin_gateway::nbd::{self, ReplyTo};
 use quoin_nbd::{
     ExportError, ExportInfo, Handshake, Limits, Negotiated, Received, ReplyEncoder, Step, Transmission,
@@ -30,7 +30,7 @@ pub(super) struct NbdSession {
     /// The export whose volume is being attached.
     opening: Option<String>,
     /// What the client was told.
-    described: Option<Description>,
+    pub(super) described: Option<Description>,
     pub(super) arriving: Option<Arriving>,
     /// Once the session has reached its shard.
     serving: Option<Serving>,
@@ -57,9 +57,10 @@ impl HasConnection for NbdLink {
 
 /// Where the answer to a request goes.
 pub(super) struct NbdRequest {
-    conn: ConnId,
+    pub(super) conn: ConnId,
     client: ClientId,
     volume: VolumeId,
+    is_flush: bool,
     encoder: ReplyEncoder,
     reply_to: ReplyTo,
 }
@@ -117,11 +118,16 @@ impl World {
         let volume = nbd::exported_volume(&name).0.to_owned();
         let shard = router.shard_for(&AttachFor::Export(volume.clone()));
         self.tell_shard(index, shard, move |world| {
-            let Some(Running { shards, nbd_sessions, .. }) = world.running_gateway(index) else { return };
+            let Some(Running { shards, nbd_sessions, .. }) = &mut world.gateways[index].running else {
+                return;
+            };
             let (Some(session), shard) = (nbd_sessions.get_mut(&conn), &shards[shard.0]) else { return };
             let opened = attached.and_then(|()| shard.control.open(&shard.core, &volume));
             session.opening = None;
             session.described = opened.as_ref().ok().copied();
+            if let Some(told) = session.described.filter(|told| told.is_shared) {
+                world.observer.of(told.id).turns.told.insert(conn, told.attachment.epoch.0);
+            }
             let export = opened
                 .map(|one| nbd::export_info(&name, one.size_bytes, one.read_only, Some(one.attachment)));
             session.handshake.answer_open(export.map_err(|error| ExportError::from(&error)));
@@ -186,6 +192,7 @@ impl World {
                             conn,
                             client: *id,
                             volume: told.id,
+                            is_flush: matches!(operation, ClientOperation::Flush),
                             encoder: transmission.replies(),
                             reply_to,
                         };
@@ -216,7 +223,7 @@ impl World {
     pub(super) fn answer_nbd(
         &mut self,
         index: usize,
-        NbdRequest { conn, client, volume, encoder, reply_to }: NbdRequest,
+        NbdRequest { conn, client, volume, is_flush, encoder, reply_to }: NbdRequest,
         reply: Result<Reply, Failure>,
         answers: &mut BTreeMap<ConnId, BytesMut>,
     ) {
@@ -225,8 +232,14 @@ impl World {
             quoin_types::mark!("connections.answer_withheld");
             return;
         }
-        if matches!(reply, Ok(Reply::Done)) {
-            let generations = running.note_generations(volume, self.now).clone();
+        // What a flush between turns promises is checked when the gateway yields.
+        let is_late_flush = is_flush && running.home(volume).core.is_between_turns(volume);
+        let is_checked = matches!(reply, Ok(Reply::Done)) && !is_late_flush;
+        let generations = is_checked.then(|| running.note_generations(volume, self.now).clone());
+        if self.setup.shared {
+            self.check_turn(index, volume, conn, reply_to.cookie.number, &reply);
+        }
+        if let Some(generations) = generations {
             self.check_answer(conn, reply_to.cookie.number, &generations);
         }
         reply_to.answer(encoder, reply, answers.entry(conn).or_default());
@@ -234,6 +247,7 @@ impl World {
 
     /// Forgets a session, if the connection had one. Its requests stay unanswered.
     pub(super) fn end_nbd_session(&mut self, index: usize, conn: ConnId) {
+        self.note_end_of(index, conn);
         let Some(running) = self.running_gateway(index) else { return };
         let Some(session) = running.nbd_sessions.remove(&conn) else { return };
         if let (Some(told), Some(serving)) = (session.described, session.serving) {
@@ -244,6 +258,7 @@ impl World {
     }
 
     pub(super) fn hang_up(&mut self, index: usize, conn: ConnId) {
+        self.check_hang_up(conn);
         self.end_nbd_session(index, conn);
         self.close(conn, CALLED);
     }
