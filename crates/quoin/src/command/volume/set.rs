@@ -51,6 +51,7 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         remove_labels: args.remove_label,
         durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
         unguard: args.unguarded,
+        min_replicas: None,
         volume: Some(lookup::get(client, &args.name).await?.reference()),
     };
     let volume = client.ask(Cluster::modify_volume, request).await?;
