@@ -189,6 +189,11 @@ impl Kubernetes {
 
     /// Logs something, and records it for `kubectl describe`. A lost event is not an error.
     pub(crate) async fn event(&self, object: ObjectReference, reason: Reason, message: &str) {
+        self.try_event(object, reason, message).await;
+    }
+
+    /// The same, and says whether the event was recorded.
+    pub(crate) async fn try_event(&self, object: ObjectReference, reason: Reason, message: &str) -> bool {
         let (kind, reason) = match reason {
             Reason::Normal(reason) => ("Normal", reason),
             Reason::Warning(reason) => ("Warning", reason),
@@ -215,9 +220,8 @@ impl Kubernetes {
             count: Some(1),
             ..Default::default()
         };
-        if let Err(error) = self.change(async || events.create(&PostParams::default(), &event).await).await {
-            tracing::warn!(%error, "cannot record an event");
-        }
+        let created = self.change(async || events.create(&PostParams::default(), &event).await).await;
+        created.inspect_err(|error| tracing::warn!(%error, "cannot record an event")).is_ok()
     }
 }
 

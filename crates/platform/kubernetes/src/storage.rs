@@ -6,7 +6,8 @@ use quoin_api::v1::{
 use quoin_cluster::codec::Codec;
 use quoin_cluster::policy::Policy;
 use quoin_cluster::{Format, Labels};
-use quoin_csi::VolumeHandle;
+use quoin_csi::v1::VolumeHealth;
+use quoin_csi::{CLAIM_LABEL, VolumeHandle};
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
 use tonic::{Code, Result};
@@ -49,6 +50,9 @@ pub trait Storage {
 
     /// How large a volume can become.
     async fn room_to_grow(&self, volume: VolumeHandle) -> Result<Capacity>;
+
+    /// The health of all volumes that have a claim.
+    async fn health(&self) -> Result<Vec<VolumeHealth>>;
 
     /// The volumes that are deleted, and only kept for their snapshots.
     async fn retained_volumes(&self) -> Result<Vec<v1::Volume>>;
@@ -133,24 +137,15 @@ impl Storage for Managers {
         quoin_rpc::ask!(self, get_capacity, request).await
     }
 
+    async fn health(&self) -> Result<Vec<VolumeHealth>> {
+        let query = v1::ListVolumesRequest { labels: vec![CLAIM_LABEL.to_owned()], ..Default::default() };
+        list(self, query, |volume| Some(quoin_csi::controller::health(&volume))).await
+    }
+
     async fn retained_volumes(&self) -> Result<Vec<v1::Volume>> {
-        let mut retained = Vec::new();
-        let mut after = 0;
-        loop {
-            let request = v1::ListVolumesRequest {
-                page_size: PAGE_VOLUMES,
-                after,
-                without_segments: true,
-                with_retained: true,
-                ..Default::default()
-            };
-            let page = quoin_rpc::ask!(self, list_volumes, request).await?;
-            retained.extend(page.volumes.into_iter().filter(|volume| volume.retained));
-            after = page.next;
-            if after == 0 {
-                return Ok(retained);
-            }
-        }
+        let query =
+            v1::ListVolumesRequest { without_segments: true, with_retained: true, ..Default::default() };
+        list(self, query, |volume| volume.retained.then_some(volume)).await
     }
 
     async fn delete_snapshot(&self, volume: &str, name: &str) -> Result<()> {
@@ -159,5 +154,24 @@ impl Storage for Managers {
             Err(status) if status.code() == Code::NotFound => Ok(()),
             deleted => deleted.map(drop),
         }
+    }
+}
+
+/// Goes through volumes page by page, and keeps only what `keep` makes of them.
+async fn list<T>(
+    managers: &Managers,
+    mut query: v1::ListVolumesRequest,
+    keep: fn(v1::Volume) -> Option<T>,
+) -> Result<Vec<T>> {
+    let mut kept = Vec::new();
+    query.page_size = PAGE_VOLUMES;
+    loop {
+        let request = query.clone();
+        let page = quoin_rpc::ask!(managers, list_volumes, request).await?;
+        kept.extend(page.volumes.into_iter().filter_map(keep));
+        if page.next == 0 {
+            return Ok(kept);
+        }
+        query.after = page.next;
     }
 }

@@ -40,7 +40,8 @@ pub(super) async fn list(
     Ok(ControllerListVolumeHealthResponse { entries, next_token })
 }
 
-fn health(volume: &api::Volume) -> VolumeHealth {
+/// What is wrong with a volume, which must have been read with its segments.
+pub fn health(volume: &api::Volume) -> VolumeHealth {
     let lossy = volume.attachment.as_ref().filter(|attachment| attachment.lossy).map(|_| {
         let message =
             "a majority of the copies lost power at once: writes that were never flushed may be missing";

@@ -30,6 +30,7 @@ mod source;
 mod volumes;
 
 pub use capacity::claim_obstacle;
+pub use health::health;
 
 use crate::Calls;
 use crate::server::{self, Admin};

@@ -1,10 +1,11 @@
 //! Does what the labels and annotations of bound claims ask for: policies for their volumes, and automatic growth. It also
-//! records each claim in its volume's labels.
+//! records each claim in its volume's labels, and the volume's health in the claim's events.
 //!
 //! Claims cannot be listed by their annotations, so each round goes through all of them, page by page. What is
 //! remembered between rounds only saves requests and repeated events; a new operator finds it all out again.
 
 mod growth;
+mod health;
 mod policies;
 mod record;
 mod resize;
@@ -41,6 +42,7 @@ struct Known {
     at_rest: Option<(u64, Moment)>,
     /// The last warning of each kind.
     warned: BTreeMap<&'static str, (String, Moment)>,
+    health: health::History,
     /// The last round that has listed it.
     round: u64,
 }
@@ -82,6 +84,7 @@ impl Rounds {
         (self.number, self.policies) = (self.number + 1, None);
         self.classes = kubernetes.retry(async || kubernetes.global().list(&cached).await).await?.items;
         let mut params = ListParams::default().limit(PAGE_CLAIMS);
+        let mut problems = None;
         loop {
             let page = kubernetes.retry(async || kubernetes.all_claims().list(&params).await).await?;
             let mut claims = Vec::new();
@@ -91,6 +94,7 @@ impl Rounds {
                     Err(error) => operator.metrics.failed(BOUND_CLAIMS, "read a claim's volume", &error),
                 }
             }
+            health::report(operator, &mut claims, &mut problems).await;
             let tended = self.tend(operator, &mut claims).await;
             self.known.extend(
                 claims.into_iter().map(|claim| (claim.object.uid().unwrap_or_default(), claim.known)),

@@ -1,7 +1,9 @@
-//! Bound claims whose labels and annotations ask for policies, or for growth.
+//! Bound claims whose labels and annotations ask for policies or for growth, and events about their health.
 
 use crate::support::{World, handle};
 use quoin_cluster::policy::Policy;
+use quoin_csi::v1::volume_health::VolumeHealthEntry;
+use quoin_csi::v1::{VolumeHealth, VolumeHealthErrorType};
 use quoin_csi::{ClaimRecord, DRIVER};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -225,4 +227,39 @@ async fn the_policies_of_the_chart_are_set_once_the_managers_answer() {
     world.managers.refuses_policy.set(true);
     world.operating(world.until("the policies", || world.managers.policies.borrow().len() == 3)).await;
     assert_eq!(*world.managers.policies.borrow(), ["hourly", "nightly", "weekly"]);
+}
+
+fn health(volume: u64, problems: &[VolumeHealthErrorType]) -> VolumeHealth {
+    let entry = |status: &VolumeHealthErrorType| VolumeHealthEntry {
+        status: (*status).into(),
+        reason: String::new(),
+        message: format!("{status:?}"),
+    };
+    VolumeHealth { volume_id: handle(volume), health_statuses: problems.iter().map(entry).collect() }
+}
+
+#[tokio::test]
+async fn claims_hear_of_trouble_a_few_at_a_time_and_of_a_recovery_only_if_it_is_known() {
+    use VolumeHealthErrorType::{Degraded, Inaccessible};
+    let world = world().await;
+    (10..45).for_each(|volume| claim(&world, volume, &json!({})));
+    let mut all = vec![health(10, &[]), health(11, &[Degraded, Inaccessible])];
+    all.extend((12..45).map(|volume| health(volume, &[Degraded])));
+    world.managers.health.replace(all);
+    let script = async {
+        world.until_event("c11", "VolumeUnavailable").await;
+        for volume in 12..45 {
+            world.until_event(&format!("c{volume}"), "VolumeDegraded").await;
+        }
+        world.managers.health.replace(vec![health(10, &[]), health(11, &[])]);
+        world.until_event("c11", "VolumeRecovered").await;
+        rounds(&world, &[]).await;
+    };
+    world.operating(script).await;
+    assert!(world.event("c11", "VolumeUnavailable").unwrap().contains("unavailable: Inaccessible"));
+    assert_eq!(world.requests("POST events"), 35);
+    let api = world.api.lock();
+    for round in api.requests.split(|request| request.starts_with("GET storageclasses")) {
+        assert!(round.iter().filter(|request| request.starts_with("POST events")).count() <= 21);
+    }
 }

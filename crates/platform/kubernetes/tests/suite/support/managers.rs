@@ -7,6 +7,7 @@ use quoin_api::v1::{
 use quoin_cluster::Labels;
 use quoin_cluster::policy::Policy;
 use quoin_csi::VolumeHandle;
+use quoin_csi::v1::VolumeHealth;
 use quoin_kubernetes::Storage;
 use quoin_os::clock;
 use quoin_types::Moment;
@@ -35,6 +36,7 @@ pub(crate) struct Managers {
     pub(crate) label_reads: Cell<u64>,
     /// The volumes that cannot grow to any size.
     pub(crate) room_bytes: RefCell<BTreeMap<u64, u64>>,
+    pub(crate) health: RefCell<Vec<VolumeHealth>>,
     pub(crate) retained: RefCell<Vec<Volume>>,
     pub(crate) retained_reads: Cell<u64>,
     /// The deleted snapshots, as `VOLUME@NAME`.
@@ -121,6 +123,10 @@ impl Storage for Managers {
     async fn room_to_grow(&self, volume: VolumeHandle) -> Result<Capacity> {
         let bytes = self.room_bytes.borrow().get(&volume.volume.0).copied().unwrap_or(u64::MAX);
         Ok(Capacity { bytes, full: false, limit: "a quota allows no more".to_owned() })
+    }
+
+    async fn health(&self) -> Result<Vec<VolumeHealth>> {
+        Ok(self.health.borrow().clone())
     }
 
     async fn retained_volumes(&self) -> Result<Vec<Volume>> {
