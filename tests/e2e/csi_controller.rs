@@ -75,11 +75,15 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
     refused(modify(&[("replicas", "5")]), Code::InvalidArgument, "too few");
     refused(modify(&[("replicas", "2"), ("iops", "5")]), Code::InvalidArgument, "too low");
     modify(&[("iops", "3000"), ("bandwidth", "125Mi")]).unwrap();
-    modify(&[("replicas", "2"), ("durability", "write-through"), ("iops", "0")]).unwrap();
+    modify(&[("minReplicas", "3")]).unwrap();
+    refused(modify(&[("replicas", "2")]), Code::InvalidArgument, "minimum of 3");
+    modify(&[("replicas", "2"), ("minReplicas", "1"), ("durability", "write-through"), ("iops", "0")])
+        .unwrap();
     refused(plugin.create("pvc-1", SIZE, &block()), Code::AlreadyExists, "different settings");
     let shown = roles.json(&["volume", "set", "pvc-1", "--label", "team=a"]);
     assert!(
         shown["replicas"] == 2
+            && shown["min_replicas"] == 1
             && shown["durability"] == "write-through"
             && shown["csi_handle"] == id.as_str(),
         "{shown}"

@@ -134,6 +134,9 @@ storageClass:
   default: false
   # Copies of each volume. auto: 3, or the number of storage nodes if that is lower.
   replicas: auto
+  # With two copies, 1 lets a volume continue on one. What is written meanwhile exists only once.
+  # auto: 1 if `helm install` starts with two copies and at least three managers, and otherwise `majority`.
+  minReplicas: auto
   durability: flush
   fsType: ext4
   # Encrypts their volumes with the key of this name in encryption.secret.

@@ -1,4 +1,7 @@
-{{/* Fails unless each case gets its layout: managers, storage nodes, copies, and the use of the control plane. */}}
+{{/*
+Fails unless each case gets its layout: managers, storage nodes, copies, the use of the control plane, and the minimum
+of copies unless that is a majority.
+*/}}
 {{- define "nodes" }}
 worker: {}
 ssd: {labels: {ssd: "true"}}
@@ -25,6 +28,13 @@ away: {taints: [{key: node.kubernetes.io/not-ready, effect: NoExecute}]}
   kept: {managers: "1", storageNodes: "1", copies: "1", useControlPlane: "true"}
   values: {storage: {replicas: 3}}
   layout: 1 3 1 true
+- {nodes: [plane, ssd, ssd], values: {storage: {nodeSelector: {ssd: "true"}}}, layout: 3 2 2 true 1}
+- {nodes: [ssd, ssd, ssd], values: {storageClass: {replicas: 2, minReplicas: majority}}, layout: 3 3 2 false}
+- {nodes: [], values: {storageClass: {replicas: 2}}, layout: 3 3 2 false}
+- {nodes: [ssd, ssd, ssd], kept: {copies: "2"}, layout: 3 3 2 false}
+- {kept: {copies: "2"}, values: {storageClass: {minReplicas: 1}}, layout: 3 3 2 false 1}
+- {kept: {copies: "2", minCopies: "1"}, layout: 3 3 2 false 1}
+- {kept: {copies: "2", minCopies: "1"}, values: {storageClass: {replicas: 3}}, layout: 3 3 3 false}
 {{- end }}
 
 {{- range $case := include "cases" . | fromYamlArray }}
@@ -37,8 +47,8 @@ away: {taints: [{key: node.kubernetes.io/not-ready, effect: NoExecute}]}
   {{- $values := mergeOverwrite (deepCopy $.Values) ($case.values | default dict) }}
   {{- $input := dict "values" $values "nodes" $nodes "kept" ($case.kept | default dict) }}
   {{- $layout := include "quoin.decide" $input | fromJson }}
-  {{- $found := cat $layout.managers $layout.storageNodes $layout.copies $layout.useControlPlane }}
-  {{- if ne $found $case.layout }}
+  {{- $found := cat $layout.managers $layout.storageNodes $layout.copies $layout.useControlPlane $layout.minCopies }}
+  {{- if ne (trimSuffix " majority" $found) $case.layout }}
     {{- fail (cat "the layout is" $found "for" (toJson $case)) }}
   {{- end }}
 {{- end }}

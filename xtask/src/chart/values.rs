@@ -46,6 +46,7 @@ pub(super) fn check(scratch: &Path) -> Result<(), String> {
     println!("{} mistakes in values are refused", MISTAKES.len());
     check_group_snapshots()?;
     check_classes()?;
+    check_min_replicas()?;
     check_layouts(&scratch.join("layouts"))
 }
 
@@ -79,6 +80,17 @@ fn check_classes() -> Result<(), String> {
             counts == expected,
             &format!("{value} gives {counts:?} classes for volumes, snapshots and groups"),
         )?;
+    }
+    Ok(())
+}
+
+/// The classes only get the parameter if it is wanted, because an upgrade cannot add one.
+fn check_min_replicas() -> Result<(), String> {
+    for (value, expected) in [("1", 2), ("auto", 0), ("null", 0)] {
+        let values = format!("storageClass.replicas=2,storageClass.minReplicas={value}");
+        let rendered = workspace::output(helm("template", VERSIONS[0]).args(["--set", values.as_str()]))?;
+        let count = rendered.matches("minReplicas:").count();
+        ensure(count == expected, &format!("{values} gives {count} classes with minReplicas"))?;
     }
     Ok(())
 }

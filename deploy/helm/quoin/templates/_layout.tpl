@@ -6,6 +6,10 @@
   {{- $nodes := list -}}
   {{- if not $kept -}}
     {{- $nodes = (lookup "v1" "Node" "" "").items -}}
+    {{- /* Even if the ConfigMap is lost, the parameters of a class cannot change. */ -}}
+    {{- with (lookup "storage.k8s.io/v1" "StorageClass" "" "quoin").parameters -}}
+      {{- $kept = dict "copies" (get . "replicas") "minCopies" (get . "minReplicas") -}}
+    {{- end -}}
   {{- end -}}
   {{- $_ := set .Values "layout" (include "quoin.decide" (dict "values" .Values "nodes" $nodes "kept" $kept)) -}}
 {{- end -}}
@@ -28,7 +32,11 @@
 {{- $managers := include "quoin.choose" (list $v.manager.replicas (get .kept "managers") $voters) -}}
 {{- $storage := include "quoin.choose" (list $v.storage.replicas (get .kept "storageNodes") $forStorage) -}}
 {{- $copies := include "quoin.choose" (list $v.storageClass.replicas (get .kept "copies") (min 3 $storage)) -}}
-{{- dict "useControlPlane" $plane "managers" $managers "storageNodes" $storage "copies" $copies | toJson -}}
+{{- /* A tool that sees no nodes may be upgrading, and an upgrade cannot add a parameter to a class. */ -}}
+{{- $isNewPair := and (not .kept) (not (empty .nodes)) (eq $copies "2") (ge (int $managers) 3) -}}
+{{- $keptMin := ternary (get .kept "minCopies") "" (eq $copies (get .kept "copies")) -}}
+{{- $min := include "quoin.choose" (list $v.storageClass.minReplicas $keptMin (ternary 1 "majority" $isNewPair)) -}}
+{{- dict "useControlPlane" $plane "managers" $managers "storageNodes" $storage "copies" $copies "minCopies" $min | toJson -}}
 {{- end -}}
 
 {{/*

@@ -1,6 +1,9 @@
 {{- $class := .Values.storageClass }}
-{{- $copies := (include "quoin.layout" . | fromJson).copies }}
+{{- $layout := include "quoin.layout" . | fromJson }}
 {{- if $class.create }}
+{{- if gt (int $layout.minCopies) (int $layout.copies) }}
+  {{- fail (printf "storageClass.minReplicas is %s, but volumes have only %s copies" $layout.minCopies $layout.copies) }}
+{{- end }}
 {{- range $name, $policy := dict "quoin" "Delete" "quoin-retain" "Retain" }}
 ---
 apiVersion: storage.k8s.io/v1
@@ -16,7 +19,10 @@ reclaimPolicy: {{ $policy }}
 allowVolumeExpansion: true
 volumeBindingMode: WaitForFirstConsumer
 parameters:
-  replicas: {{ quote $copies }}
+  replicas: {{ quote $layout.copies }}
+  {{- if ne $layout.minCopies "majority" }}
+  minReplicas: {{ quote $layout.minCopies }}
+  {{- end }}
   durability: {{ $class.durability }}
   {{- with $class.encrypt }}
   encrypt: {{ quote . }}

@@ -9,6 +9,7 @@ use quoin_types::units::duration::Period;
 use quoin_types::units::rate::Rate;
 use quoin_types::{BLOCK_BYTES, Durability, IoLimits, IoLimitsChange, KeyName};
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use tonic::{Result, Status};
@@ -25,7 +26,7 @@ const ALL: &[&str] = &[
     "bandwidth",
     "burst",
 ];
-const MUTABLE: &[&str] = &["replicas", "durability", "iops", "bandwidth", "burst"];
+const MUTABLE: &[&str] = &["replicas", "minReplicas", "durability", "iops", "bandwidth", "burst"];
 
 /// What a class asks for.
 #[derive(Default, PartialEq, Debug)]
@@ -33,6 +34,7 @@ pub(super) struct Parameters {
     pub(super) replicas: Option<u32>,
     pub(super) durability: Option<Durability>,
     pub(super) limits: IoLimitsChange,
+    /// 0 is a majority.
     pub(super) min_replicas: Option<u32>,
     pub(super) placement: Option<Placement>,
     /// Whether a clone gets its own copy of everything in the background.
@@ -44,6 +46,15 @@ pub(super) struct Parameters {
 impl Parameters {
     /// Mutable parameters override fixed ones.
     pub(super) fn read(fixed: &BTreeMap<String, String>, mutable: &BTreeMap<String, String>) -> Result<Self> {
+        Self::read_for(rules::REPLICAS_DEFAULT, fixed, mutable)
+    }
+
+    /// The same for a volume that has this many copies unless the parameters say otherwise.
+    pub(super) fn read_for(
+        replicas: u32,
+        fixed: &BTreeMap<String, String>,
+        mutable: &BTreeMap<String, String>,
+    ) -> Result<Self> {
         check_keys(fixed, ALL, "a StorageClass")?;
         check_keys(mutable, MUTABLE, "a VolumeAttributesClass")?;
         let given = |key| mutable.get_key_value(key).or_else(|| fixed.get_key_value(key));
@@ -59,13 +70,17 @@ impl Parameters {
                 bytes_per_second: parse(given("bandwidth"), "a rate like 125MiB")?.map(|Rate(bytes)| bytes),
                 burst_ms: parse(given("burst"), "a duration like 5s")?.map(Period::saturating_ms),
             },
-            min_replicas: parse(given("minReplicas"), "a number")?,
+            min_replicas: match given("minReplicas") {
+                Some((_, text)) if text.trim() == "majority" => Some(0),
+                number => parse(number, "a number from 1, or majority")?.map(NonZeroU32::get),
+            },
             placement: Some(placement).filter(|wanted| *wanted != Placement::default()),
             flatten: given("clone").map_or(Ok(false), |(_, text)| is_full(text))?,
             encrypt: parse(given("encrypt"), "the name of a key, like tenant-a")?,
         };
-        let replicas = read.replicas.unwrap_or(rules::REPLICAS_DEFAULT);
-        valid(rules::check_replicas(replicas).and(rules::check_min_replicas(read.min_replicas, replicas)))?;
+        let replicas = read.replicas.unwrap_or(replicas);
+        valid(rules::check_replicas(replicas))?;
+        valid(rules::check_min_replicas(read.min_replicas.filter(|min| *min > 0), replicas))?;
         Ok(read)
     }
 
@@ -181,6 +196,7 @@ mod tests {
             (("replicas", "three"), "a number"),
             (("replicas", "0"), "1 to 7"),
             (("minReplicas", "4"), "minimum"),
+            (("minReplicas", "0"), "or majority"),
             (("durability", "always"), "write-through"),
             (("local", "yes"), "true or false"),
             (("clone", "true"), "thin or full"),
@@ -200,6 +216,15 @@ mod tests {
             );
         }
         assert!(read(&[], &[("local", "true")]).unwrap_err().message().contains("VolumeAttributesClass"));
+    }
+
+    #[test]
+    fn a_minimum_can_be_taken_back_and_must_fit_the_copies_that_the_volume_has() {
+        let class = read(&[("minReplicas", "1")], &[("minReplicas", "majority")]).unwrap();
+        assert_eq!(class.min_replicas, Some(0));
+        let four = BTreeMap::from([("minReplicas".to_owned(), "4".to_owned())]);
+        let fits = [2, 5].map(|replicas| Parameters::read_for(replicas, &BTreeMap::new(), &four).is_ok());
+        assert_eq!(fits, [false, true]);
     }
 
     #[test]

@@ -271,10 +271,11 @@ pub(super) async fn modify(
     read_only::refuse_change(&request.volume_id, Code::InvalidArgument)?;
     let handle = VolumeHandle::of_request(&request.volume_id)?;
     let mut volume = handle.get(&managers).await?;
-    let wanted = Parameters::read(&Default::default(), &request.mutable_parameters)?;
+    let wanted = Parameters::read_for(volume.replicas, &Default::default(), &request.mutable_parameters)?;
     let limits = wanted.limits_after(volume.io_limits())?;
     if let Some(replicas) = wanted.replicas.filter(|replicas| !is_heading_for(&volume, *replicas)) {
-        valid(rules::check_min_replicas(Some(volume.min_replicas).filter(|min| *min > 0), replicas))?;
+        let min = wanted.min_replicas.unwrap_or(volume.min_replicas);
+        valid(rules::check_min_replicas(Some(min).filter(|min| *min > 0), replicas))?;
         if volume.segments.iter().any(|segment| segment.change.is_some()) {
             return Err(Status::aborted(
                 "the volume's copies are being moved or rebuilt, which has to finish first",
@@ -283,6 +284,9 @@ pub(super) async fn modify(
         let set =
             ask!(managers, set_replicas, api::SetReplicasRequest { volume: volume.name, replicas }).await;
         volume = set.map_err(refused_with(Code::InvalidArgument))?;
+    }
+    if let Some(min) = wanted.min_replicas.filter(|min| *min != volume.min_replicas) {
+        volume = set_min_replicas(&managers, handle, min).await?;
     }
     if let Some(durability) =
         wanted.durability.map(api::Durability::from).filter(|new| *new != volume.durability())
@@ -309,6 +313,22 @@ pub(super) async fn modify(
         volume = handle.get(&managers).await?;
     }
     Ok(ControllerModifyVolumeResponse {})
+}
+
+async fn set_min_replicas(managers: &Managers, handle: VolumeHandle, min: u32) -> Result<api::Volume> {
+    let change = api::ModifyVolumeRequest {
+        volume: Some(handle.into()),
+        min_replicas: Some(min),
+        ..Default::default()
+    };
+    let volume = ask!(managers, modify_volume, change).await?;
+    // Older managers ignore the field.
+    if volume.min_replicas != min {
+        return Err(Status::failed_precondition(
+            "`minReplicas` cannot change until all managers are upgraded",
+        ));
+    }
+    Ok(volume)
 }
 
 /// Changes a volume's limits. Without a volume, only checks that a new one could have them.
