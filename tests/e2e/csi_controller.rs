@@ -129,9 +129,9 @@ fn wrong_volumes(roles: &Roles, plugin: &Controller) {
     refused(plugin.create("", SIZE, &block()), Code::InvalidArgument, "name");
     refused(plugin.create("pvc-2", 65 << 40, &block()), Code::OutOfRange, "64 TiB");
     refused(
-        plugin.create("pvc-2", SIZE, &capability(None, Mode::MultiNodeMultiWriter)),
+        plugin.create("pvc-2", SIZE, &capability(Some("ext4"), Mode::MultiNodeMultiWriter)),
         Code::InvalidArgument,
-        "ReadWriteOnce",
+        "shares.md",
     );
     refused(
         plugin.create("pvc-2", SIZE, &capability(Some("ntfs"), Mode::SingleNodeWriter)),
@@ -301,6 +301,40 @@ fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublis
     for volume in ["v", "w"] {
         Nbd::open(second, volume).unwrap().write(0, &[4; 4096]).unwrap();
     }
+}
+
+#[test]
+fn a_read_write_many_block_claim_is_used_on_two_nodes_and_taken_from_one() {
+    let mut roles = Roles::start();
+    let nodes = ["gateway-a", "gateway-b"];
+    let gateways = nodes.map(|name| roles.start_gateway(name));
+    let plugin = Controller::start(&roles, &[]);
+    let many = capability(None, Mode::MultiNodeMultiWriter);
+    let ext4 = capability(Some("ext4"), Mode::SingleNodeWriter);
+    let image = plugin.create("image", SIZE, &block()).unwrap();
+    refused(plugin.create("image", SIZE, &many), Code::AlreadyExists, "different settings");
+    refused(plugin.publish(&image, "gateway-a", &many), Code::InvalidArgument, "one node");
+    let id = plugin.create_from("vm", SIZE, &many, &image).unwrap().volume_id;
+    refused(plugin.publish(&id, "gateway-a", &ext4), Code::InvalidArgument, "cannot be mounted");
+    assert!(listed(&plugin).values().all(Vec::is_empty));
+
+    nodes.iter().for_each(|node| plugin.publish(&id, node, &many).unwrap());
+    assert_eq!(listed(&plugin)[&id], nodes);
+    let [mut source, mut target] = gateways.map(|gateway| Nbd::open(gateway, "vm").unwrap());
+    source.write(0, &[1; 4096]).unwrap();
+    assert_eq!(target.read(0, 4096).unwrap(), [1; 4096]);
+    plugin.unpublish(&id, "gateway-a").unwrap();
+    assert!(source.write(0, &[2; 4096]).is_err());
+    assert_eq!(target.read(0, 4096).unwrap(), [1; 4096]);
+    assert_eq!(listed(&plugin)[&id], ["gateway-b"]);
+
+    plugin.publish(&id, "gateway-a", &many).unwrap();
+    assert_eq!(plugin.expand(&id, 2 * SIZE).unwrap(), 2 * SIZE);
+    let snapshot = plugin.snapshot(&id, "monday").unwrap();
+    let copy = plugin.create_from("copy", 2 * SIZE, &ext4, &snapshot).unwrap().volume_id;
+    plugin.publish(&copy, "gateway-a", &ext4).unwrap();
+    plugin.unpublish(&id, "").unwrap();
+    assert!(listed(&plugin)[&id].is_empty());
 }
 
 #[test]

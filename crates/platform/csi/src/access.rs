@@ -10,7 +10,7 @@ use tonic::Status;
 pub(crate) struct Access {
     /// `None` for a block device.
     pub(crate) mount: Option<Mount>,
-    /// One of the modes for a single node, unless it is for a snapshot.
+    /// One of the modes for a single node, unless it is for a snapshot or a shared volume.
     pub(crate) mode: Mode,
 }
 
@@ -31,12 +31,14 @@ impl Access {
     pub(crate) fn of(capability: Option<&VolumeCapability>) -> Result<Self, Status> {
         let access = Self::read(capability)?;
         match access.mode {
-            Mode::MultiNodeReaderOnly | Mode::MultiNodeSingleWriter | Mode::MultiNodeMultiWriter => {
-                Err(Status::invalid_argument(
-                    "a Quoin volume is used on one node at a time: ask for ReadWriteOnce or ReadWriteOncePod; \
-                     ReadOnlyMany needs a VolumeSnapshot as its `dataSource`, and no other mode beside it",
-                ))
-            }
+            Mode::MultiNodeReaderOnly | Mode::MultiNodeSingleWriter => Err(Status::invalid_argument(
+                "ReadOnlyMany needs a VolumeSnapshot as its `dataSource`, and no other mode beside it: \
+                 otherwise ask for ReadWriteOnce, which is for one node at a time",
+            )),
+            Mode::MultiNodeMultiWriter if access.mount.is_some() => Err(Status::invalid_argument(
+                "ext4 and XFS work on one node at a time: ask for ReadWriteOnce. For a ReadWriteMany filesystem, \
+                 use the class of a share (docs/operations/shares.md); for a virtual machine, `volumeMode: Block`",
+            )),
             _ => Ok(access),
         }
     }
@@ -70,6 +72,27 @@ impl Access {
             }
         };
         Ok(Self { mount, mode })
+    }
+
+    /// Whether the mode needs a shared volume.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.mode == Mode::MultiNodeMultiWriter
+    }
+
+    /// Why a volume that is shared, or is not, cannot be used in this way. A shared one also takes the modes for a
+    /// single node, because kubelet passes on only the first of a claim's modes.
+    pub(crate) fn conflict(&self, volume_is_shared: bool) -> Option<&'static str> {
+        match volume_is_shared {
+            true if self.mount.is_some() => Some(
+                "a shared volume cannot be mounted, because a second node would destroy its filesystem: \
+                 ask for `volumeMode: Block`, or clone it into a ReadWriteOnce claim",
+            ),
+            false if self.is_shared() => Some(
+                "the volume was created for one node at a time: \
+                 ask for ReadWriteOnce, or clone it into a ReadWriteMany claim",
+            ),
+            _ => None,
+        }
     }
 
     /// Whether the mode forbids writing.

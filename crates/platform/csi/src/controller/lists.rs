@@ -87,7 +87,7 @@ pub(super) fn can_attach(topology: &Topology) -> bool {
 
 /// Includes a node that does not answer, because the attacher would publish an unlisted volume again.
 fn published_to(volume: &api::Volume) -> Vec<String> {
-    volume.publication.iter().map(|known| known.gateway.clone()).collect()
+    volume.all_publications().iter().map(|known| known.gateway.clone()).collect()
 }
 
 pub(super) async fn volumes(managers: &Managers, request: ListVolumesRequest) -> Result<ListVolumesResponse> {

@@ -17,10 +17,15 @@ pub(super) async fn publish(
         Access::of_snapshot(request.volume_capability.as_ref())?;
         return hold.get(&managers).await.map(|_| ControllerPublishVolumeResponse::default());
     }
+    let access = Access::of(request.volume_capability.as_ref())?;
+    let handle = VolumeHandle::of_request(&request.volume_id)?;
+    if let Some(why) = access.conflict(handle.get(&managers).await?.shared) {
+        return Err(Status::invalid_argument(why));
+    }
     let publication = api::PublishVolumeRequest {
         gateway,
-        read_only: Access::of(request.volume_capability.as_ref())?.is_read_only() || request.readonly,
-        volume: Some(VolumeHandle::of_request(&request.volume_id)?.into()),
+        read_only: access.is_read_only() || request.readonly,
+        volume: Some(handle.into()),
         sets_content: true,
         volumes_max,
     };
@@ -34,14 +39,18 @@ pub(super) async fn publish(
     Ok(ControllerPublishVolumeResponse::default())
 }
 
-/// Succeeds only when the node can neither read nor write, whether or not it answers.
+/// Succeeds only when the node can neither read nor write, whether or not it answers. No node means all of them.
 pub(super) async fn unpublish(
     managers: Managers,
     request: ControllerUnpublishVolumeRequest,
 ) -> Result<ControllerUnpublishVolumeResponse> {
     if let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) {
-        let fence =
-            api::FenceRequest { volume: Some(handle.into()), gateway: request.node_id, if_silent: false };
+        let fence = api::FenceRequest {
+            volume: Some(handle.into()),
+            all: request.node_id.is_empty(),
+            gateway: request.node_id,
+            ..Default::default()
+        };
         let deadline = Deadline::start();
         while let api::FenceReply { done: false, detail } = ask!(managers, fence, fence.clone()).await? {
             deadline.pause(&format!("the node is not fenced yet: {detail}")).await?;

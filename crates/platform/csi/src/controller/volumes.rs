@@ -43,9 +43,16 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
         let check = api::RewrapVolumeRequest { volume: None, key: wanted.encrypt.clone() };
         ask!(managers, rewrap_volume, check).await.map_err(needs_upgrade("volumes cannot be encrypted"))?;
     }
+    let shared = wanted.shared;
+    if shared {
+        // Or for a single node.
+        ask!(managers, check_sharing, api::CheckSharingRequest {})
+            .await
+            .map_err(needs_upgrade("claims cannot be ReadWriteMany"))?;
+    }
     let mut volume = find_or_create(&managers, &request, wanted, source.as_ref(), parameters.flatten).await?;
     let has_size = sizes(request.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
-    if !has_size || !parameters.match_with_defaults(&volume) || !volume.guarded {
+    if !has_size || !parameters.match_with_defaults(&volume) || !volume.guarded || volume.shared != shared {
         return Err(Status::already_exists(format!(
             "volume `{}` already exists, with a different size or different settings",
             volume.name
@@ -68,6 +75,9 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
 fn wanted(request: &CreateVolumeRequest, parameters: &Parameters) -> Result<api::CreateVolumeRequest> {
     let name = names::name(&request.name, rules::check_volume_name)?;
     let size_bytes = size(request)?;
+    let accesses = accesses(&request.volume_capabilities)?;
+    let shared = accesses.iter().any(Access::is_shared);
+    check_sharing(&accesses, shared)?;
     check_topology(request)?;
     // The defaults are spelled out, because a clone would otherwise get the settings of its source.
     Ok(api::CreateVolumeRequest {
@@ -81,6 +91,7 @@ fn wanted(request: &CreateVolumeRequest, parameters: &Parameters) -> Result<api:
         limits: api::IoLimits::of(parameters.limits_after(IoLimits::default())?),
         labels: names::labels(&request.parameters),
         guarded: true,
+        shared,
         encrypt: parameters.encrypt.as_ref().map(ToString::to_string).unwrap_or_default(),
         wrapped_key: Vec::new(),
     })
@@ -116,6 +127,11 @@ fn accesses(capabilities: &[VolumeCapability]) -> Result<Vec<Access>> {
         return Err(Status::invalid_argument("`volume_capabilities` is missing"));
     }
     capabilities.iter().map(|capability| Access::of(Some(capability))).collect()
+}
+
+fn check_sharing(accesses: &[Access], is_shared: bool) -> Result<()> {
+    let conflict = accesses.iter().find_map(|access| access.conflict(is_shared));
+    conflict.map_or(Ok(()), |why| Err(Status::invalid_argument(why)))
 }
 
 /// The size of a clone: that of its source, unless more is asked for.
@@ -379,7 +395,7 @@ pub(super) async fn validate(
         Err(missing) if volume_capabilities.is_empty() || volume_capabilities.iter().any(is_incomplete) => {
             return Err(missing);
         }
-        checked => checked.and_then(|_| Parameters::read(&parameters, &mutable_parameters)),
+        checked => checked,
     };
     let refusal = if let Some(hold) = HoldHandle::parse(&volume_id) {
         hold.get(managers).await?;
@@ -387,7 +403,10 @@ pub(super) async fn validate(
     } else {
         let volume = VolumeHandle::of_request(&volume_id)?.get(managers).await?;
         let differs = || Status::invalid_argument(format!("volume `{}` has different settings", volume.name));
-        supported.map_or_else(Some, |wanted| (!wanted.match_given(&volume)).then(differs))
+        supported
+            .and_then(|accesses| check_sharing(&accesses, volume.shared))
+            .and_then(|()| Parameters::read_for(volume.replicas, &parameters, &mutable_parameters))
+            .map_or_else(Some, |wanted| (!wanted.match_given(&volume)).then(differs))
     };
     let message = refusal.map_or_else(String::new, |status| status.message().to_owned());
     let confirmed = validate_volume_capabilities_response::Confirmed {

@@ -56,8 +56,14 @@ fn obstacle(disk: &Disk, staged: &Mount, access: &Access, read_only: bool) -> Op
     let other = disk.target(Some(staged))?;
     let why = match access.mode {
         Mode::MultiNodeReaderOnly => return None,
-        Mode::SingleNodeMultiWriter if access.mount.is_some() || other.has("ro") == read_only => return None,
-        Mode::SingleNodeMultiWriter => "a block device cannot be read-only and writable at once",
+        Mode::SingleNodeMultiWriter | Mode::MultiNodeMultiWriter
+            if access.mount.is_some() || other.has("ro") == read_only =>
+        {
+            return None;
+        }
+        Mode::SingleNodeMultiWriter | Mode::MultiNodeMultiWriter => {
+            "a block device cannot be read-only and writable at once"
+        }
         _ => "its access mode allows only one target",
     };
     Some(format!("the volume is already published on {}, and {why}", other.point.display()))

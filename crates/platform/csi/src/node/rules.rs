@@ -115,18 +115,19 @@ pub(super) fn snapshot_not_mounted(access: &Access, error: &str) -> Status {
     ))
 }
 
-pub(super) fn is_published_to(volume: &Volume, gateway: &str) -> bool {
-    volume
-        .publication
-        .as_ref()
-        .is_some_and(|publication| publication.gateway == gateway && !publication.withdrawn)
+pub(super) fn is_published_read_only(volume: &Volume, gateway: &str) -> bool {
+    volume.publication_of(gateway).is_some_and(|publication| publication.read_only)
 }
 
 /// Whether the managers' answer proves that a device can never use its volume again.
 pub(super) fn is_stale(origin: Origin, volume: &Volume, gateway: &str) -> bool {
-    let is_interrupted = volume.attachment.as_ref().is_some_and(|now| now.unbroken_since > origin.epoch.0);
+    let is_interrupted = match volume.shared {
+        // The turns of other nodes do not interrupt this one's run (rule T6).
+        true => volume.run_since(gateway) > origin.epoch.0,
+        false => volume.attachment.as_ref().is_some_and(|now| now.unbroken_since > origin.epoch.0),
+    };
     // An answer from before the device was made says nothing about it.
-    volume.guarded && volume.epoch >= origin.epoch.0 && (is_interrupted || !is_published_to(volume, gateway))
+    volume.guarded && volume.epoch >= origin.epoch.0 && (is_interrupted || !volume.is_published_to(gateway))
 }
 
 /// Volumes per node. 250 volumes, each with four connections and two offers to freeze, stay below the gateway's default
@@ -196,6 +197,36 @@ mod tests {
             (Volume { epoch: 5, ..Default::default() }, false),
         ] {
             assert_eq!(is_stale(origin, &volume, "here"), expected, "{volume:?}");
+        }
+    }
+
+    #[test]
+    fn a_device_of_a_shared_volume_depends_only_on_its_own_publication() {
+        let origin = format!("{}.1.5", "0".repeat(32)).parse().unwrap();
+        let run = |gateway: &str, unbroken_since| Publication {
+            gateway: gateway.into(),
+            unbroken_since,
+            ..Default::default()
+        };
+        let there = Publication { read_only: true, ..run("there", 9) };
+        for (own, expected) in [
+            (run("here", 5), false),
+            (run("here", 7), true),
+            (run("here", 0), true),
+            (Publication { withdrawn: true, ..run("here", 5) }, true),
+            (run("elsewhere", 5), true),
+        ] {
+            let volume = Volume {
+                guarded: true,
+                shared: true,
+                epoch: 9,
+                publication: Some(there.clone()),
+                publications: vec![there.clone(), own],
+                attachment: Some(Attachment { unbroken_since: 9, ..Default::default() }),
+                ..Default::default()
+            };
+            assert_eq!(is_stale(origin, &volume, "here"), expected, "{volume:?}");
+            assert!(!is_published_read_only(&volume, "here"));
         }
     }
 

@@ -174,10 +174,13 @@ impl Staging<'_> {
             .ok_or_else(|| Status::unavailable(format!("the mount on {} has vanished", self.path.display())))
     }
 
-    /// The volume, if it is published to this node.
+    /// The volume, if it suits the request and is published to this node.
     fn published(&self, handle: VolumeHandle) -> Result<Volume> {
         let (volume, name) = (block_on(handle.get(&self.node.managers))?, &self.node.config.name);
-        if !rules::is_published_to(&volume, name) {
+        if let Some(why) = self.access.conflict(volume.shared) {
+            return Err(Status::failed_precondition(why));
+        }
+        if !volume.is_published_to(name) {
             return Err(Status::failed_precondition(format!(
                 "volume {} is not published to node {name}",
                 volume.name
@@ -190,7 +193,8 @@ impl Staging<'_> {
         let (export, read_only) = match self.handle {
             Claim::Volume(handle) => {
                 let volume = self.published(*handle)?;
-                (volume.name, volume.publication.is_some_and(|publication| publication.read_only))
+                let read_only = rules::is_published_read_only(&volume, &self.node.config.name);
+                (volume.name, read_only)
             }
             Claim::ReadOnly(hold) => {
                 block_on(hold.get(&self.node.managers)).map(|_| (hold.export(), true))?
@@ -291,7 +295,7 @@ impl Staging<'_> {
 
     /// Commits what the volume contains (rule P3). A read-only publication changes nothing about that.
     fn record(&self, volume: &Volume, content: Content) -> Result<()> {
-        let read_only = volume.publication.as_ref().is_some_and(|publication| publication.read_only);
+        let read_only = rules::is_published_read_only(volume, &self.node.config.name);
         if content == Content::HandedOut && (read_only || volume.content() == content) {
             return Ok(());
         }
