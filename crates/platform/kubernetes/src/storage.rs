@@ -23,8 +23,8 @@ pub trait Storage {
     /// Starts or continues fencing a volume's gateway.
     async fn fence(&self, request: FenceRequest) -> Result<FenceReply>;
 
-    /// The gateway that may open a volume. `None` also if there is no such volume.
-    async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>>;
+    /// The gateways that may open a volume. Empty also if there is no such volume.
+    async fn publications(&self, volume: VolumeHandle) -> Result<Vec<Publication>>;
 
     /// Why a claim of this size does not fit, if its class has these parameters.
     async fn claim_obstacle(
@@ -71,10 +71,10 @@ impl Storage for Managers {
         quoin_rpc::ask!(self, fence, request).await
     }
 
-    async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>> {
+    async fn publications(&self, volume: VolumeHandle) -> Result<Vec<Publication>> {
         match volume.get(self).await {
-            Err(status) if status.code() == Code::NotFound => Ok(None),
-            found => Ok(found?.publication),
+            Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),
+            found => Ok(found?.all_publications().to_vec()),
         }
     }
 

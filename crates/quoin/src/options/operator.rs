@@ -27,7 +27,7 @@ options! { OperatorOptions, OperatorSettings {
     failover_after: Period = "QUOIN_FAILOVER_AFTER", "DURATION", default "6s";
     /// The StorageClasses for which local volumes are created: CLASS=DIR,CLASS=DIR,…
     local_classes: List<LocalClass> = "QUOIN_LOCAL_CLASSES", "LIST";
-    /// How often claims are checked for policies and for growth; less often if there are thousands
+    /// How often claims are checked for policies, growth and health; less often if there are thousands
     check_claims_every: Period = "QUOIN_CHECK_CLAIMS_EVERY", "DURATION", default "10s";
     /// Policies to set at the start, in JSON: {"NAME": {"every": "1h", "keep": "last=24"}, …}
     policies: Policies = "QUOIN_POLICIES", "JSON";

@@ -72,8 +72,12 @@ impl Case<'_> {
     async fn fence(&self, volume: &str) -> Result<(), String> {
         // Any other handle is that of a snapshot, which nobody writes to, or was not issued by Quoin.
         let Some(handle) = VolumeHandle::parse(volume) else { return Ok(()) };
-        let request =
-            FenceRequest { volume: Some(handle.into()), gateway: self.name.clone(), if_silent: true };
+        let request = FenceRequest {
+            volume: Some(handle.into()),
+            gateway: self.name.clone(),
+            if_silent: true,
+            ..Default::default()
+        };
         let deadline = clock::now() + self.timing.tick() * 8;
         loop {
             let reply = self

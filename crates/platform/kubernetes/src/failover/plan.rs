@@ -4,10 +4,10 @@ use super::marks;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeSpec, Pod, Volume};
 use kube::ResourceExt;
 use quoin_csi::{DRIVER, VolumeHandle};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What one of a pod's volumes means for failover.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum Disk {
     /// A Quoin volume, with its handle.
     Ours(String),
@@ -15,7 +15,9 @@ pub(super) enum Disk {
     Foreign,
     /// It exists only on this machine.
     Local,
-    /// It is read-only, made for many writers, or ends with its pod.
+    /// We cannot fence it, but it is made for many writers. A virtual machine's disk on it is not.
+    ManyWriters,
+    /// It is read-only, or ends with its pod.
     Harmless,
 }
 
@@ -25,7 +27,8 @@ impl Disk {
         match &volume.csi {
             Some(csi) if csi.driver == DRIVER => Self::Ours(csi.volume_handle.clone()),
             _ if volume.local.is_some() || volume.host_path.is_some() => Self::Local,
-            _ if has("ReadWriteMany") || !(has("ReadWriteOnce") || has("ReadWriteOncePod")) => Self::Harmless,
+            _ if has("ReadWriteMany") => Self::ManyWriters,
+            _ if !(has("ReadWriteOnce") || has("ReadWriteOncePod")) => Self::Harmless,
             _ => Self::Foreign,
         }
     }
@@ -59,11 +62,18 @@ impl Workload {
             .filter_map(|disk| if let Disk::Ours(handle) = disk { Some(handle.as_str()) } else { None })
     }
 
+    /// Whether it runs a virtual machine of KubeVirt.
+    fn is_guest(&self) -> bool {
+        self.pod.owner_references().iter().any(|owner| owner.kind == "VirtualMachineInstance")
+    }
+
     fn reason_to_stay(&self, node: &Node) -> Option<&'static str> {
         let owner = self.pod.owner_references().iter().find(|owner| owner.controller == Some(true));
+        let is_guest = self.is_guest();
         if marks::is_exempt(&self.pod) || marks::is_exempt(node) {
             Some("the annotation csi.quoin.io/failover forbids it")
-        } else if self.disks.contains(&Disk::Foreign) {
+        } else if self.disks.contains(&Disk::Foreign) || (is_guest && self.disks.contains(&Disk::ManyWriters))
+        {
             Some("it also has a disk of another driver, which Quoin cannot fence")
         } else if self.pod.metadata.deletion_timestamp.is_some() {
             None
@@ -72,6 +82,21 @@ impl Workload {
         } else {
             owner.is_none().then_some("it has no controller that would recreate it")
         }
+    }
+}
+
+/// KubeVirt names the claims of hot-plugged disks in another pod, which the guest's pod owns. They count as the guest's
+/// too, so that it neither loses them while it stays, nor starts elsewhere before they are fenced.
+pub(super) fn add_hot_plugged(workloads: &mut [Workload]) {
+    let mut by_owner = BTreeMap::<String, Vec<Disk>>::new();
+    for workload in workloads.iter() {
+        for owner in workload.pod.owner_references() {
+            by_owner.entry(owner.uid.clone()).or_default().extend_from_slice(&workload.disks);
+        }
+    }
+    for guest in workloads.iter_mut().filter(|workload| workload.is_guest()) {
+        let plugged = guest.pod.uid().and_then(|uid| by_owner.remove(&uid));
+        guest.disks.extend(plugged.unwrap_or_default());
     }
 }
 

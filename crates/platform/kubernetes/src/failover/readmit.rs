@@ -87,8 +87,8 @@ impl Case<'_> {
     async fn has_lost_a_volume(&self, workload: &Workload) -> Result<bool> {
         for volume in workload.volumes().filter_map(VolumeHandle::parse) {
             // The attacher may have published a fenced volume here again, but then nobody has opened it.
-            let publication = self.operator.storage.publication(volume).await?;
-            if !publication.is_some_and(|it| it.gateway == self.name && it.opened && !it.withdrawn) {
+            let publications = self.operator.storage.publications(volume).await?;
+            if !publications.iter().any(|it| it.gateway == self.name && it.opened && !it.withdrawn) {
                 return Ok(true);
             }
         }

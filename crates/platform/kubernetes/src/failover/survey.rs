@@ -2,7 +2,7 @@
 //! matter.
 
 use super::disruption;
-use super::plan::{Disk, Workload};
+use super::plan::{Disk, Workload, add_hot_plugged};
 use crate::api::claim_name;
 use crate::{Kubernetes, Result};
 use futures_util::future::try_join_all;
@@ -20,12 +20,14 @@ pub(super) async fn pods_on(kubernetes: &Kubernetes, pods: Api<Pod>, node: &str)
 
 pub(super) async fn workloads(kubernetes: &Kubernetes, node: &str) -> Result<Vec<Workload>> {
     let pods = pods_on(kubernetes, kubernetes.all_pods(), node).await?;
-    try_join_all(pods.into_iter().map(async |pod| {
+    let mut workloads = try_join_all(pods.into_iter().map(async |pod| {
         let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         let disks = try_join_all(volumes.map(|volume| disk(kubernetes, &pod, volume))).await?;
-        Ok(Workload { pod, disks })
+        Result::<Workload>::Ok(Workload { pod, disks })
     }))
-    .await
+    .await?;
+    add_hot_plugged(&mut workloads);
+    Ok(workloads)
 }
 
 async fn disk(kubernetes: &Kubernetes, pod: &Pod, volume: &Volume) -> Result<Disk> {

@@ -99,7 +99,7 @@ async fn disks_of_other_drivers_are_not_torn_off() {
 }
 
 #[tokio::test]
-async fn a_shared_volume_does_not_keep_a_pod() {
+async fn a_network_filesystem_does_not_keep_a_pod() {
     let world = World::new().await;
     world.pod("storage", &[2]);
     world.pod("wiki", &[3, 4]);
@@ -200,4 +200,52 @@ async fn the_requests_do_not_grow_with_the_cluster() {
     assert_eq!(world.requests("GET nodes/") + world.requests("GET pods/"), 0);
     fail_over(&world).await;
     assert!(world.requests("") < 200, "{:?}", world.api.lock().requests);
+}
+
+/// Adds the pod of a virtual machine, and the pod with its hot-plugged disks.
+fn guest(world: &World, name: &str, volumes: &[u64], hot_plugged: &[u64]) {
+    let key = format!("pods/app/{name}");
+    world.pod(name, volumes);
+    world.apply(&key, json!({ "metadata": owned_by("VirtualMachineInstance") }));
+    if !hot_plugged.is_empty() {
+        let mut metadata = owned_by("Pod");
+        metadata["ownerReferences"][0]["uid"] = world.get(&key)["metadata"]["uid"].take();
+        world.pod(&format!("{name}-hp"), hot_plugged);
+        world.apply(&format!("{key}-hp"), json!({ "metadata": metadata }));
+    }
+    for volume in volumes.iter().chain(hot_plugged) {
+        let spec = json!({ "accessModes": ["ReadWriteMany"], "volumeMode": "Block" });
+        world.apply(&format!("persistentvolumes/v{volume}"), json!({ "spec": spec }));
+    }
+}
+
+#[tokio::test]
+async fn the_death_of_a_migrations_target_leaves_its_source_alone() {
+    let world = World::new().await;
+    guest(&world, "source", &[2], &[]);
+    guest(&world, "target", &[2], &[]);
+    world.apply("pods/app/source", json!({ "spec": { "nodeName": "b" } }));
+    world.apply("nodes/b", json!({ "status": { "volumesInUse": [unique_name(2)] } }));
+    let source = || ["pods/app/source", "nodes/b"].map(|key| world.get(key));
+    let before = source();
+    fail_over(&world).await;
+    assert_eq!(world.pods(), ["source"]);
+    assert_eq!(world.fenced(), [1, 2]);
+    assert_eq!(source(), before);
+}
+
+#[tokio::test]
+async fn a_virtual_machine_moves_only_once_all_its_disks_are_fenced() {
+    let world = World::new().await;
+    guest(&world, "mixed", &[2], &[3]);
+    guest(&world, "slow", &[4], &[5]);
+    guest(&world, "plugged", &[], &[6]);
+    world.apply("persistentvolumes/v2", json!({ "spec": { "csi": { "driver": "disks.example" } } }));
+    world.set_in_use(&[]);
+    world.managers.stuck.replace([5].into());
+    world.kill("a");
+    world.operating(world.until_event("a", "FenceWaiting")).await;
+    assert_eq!(world.pods(), ["mixed", "mixed-hp", "slow", "slow-hp"]);
+    assert_eq!(world.fenced(), [1, 4, 5, 6]);
+    assert!(world.event("mixed", "FailoverSkipped").unwrap().contains("another driver"));
 }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tonic::{Result, Status};
 
-/// All volumes are published to the gateway `a` until they are fenced.
+/// All volumes are published to the gateway `a` until they are fenced, and are shared with `b`.
 #[derive(Default)]
 pub(crate) struct Managers {
     /// While there are none, the managers are down.
@@ -68,7 +68,7 @@ impl Storage for Managers {
     }
 
     async fn fence(&self, request: FenceRequest) -> Result<FenceReply> {
-        assert_eq!(request.gateway, "a");
+        assert!(request.gateway == "a" && !request.all, "{request:?}");
         if self.returns_in_time.take() {
             self.hear("a", 0, false);
         }
@@ -80,9 +80,15 @@ impl Storage for Managers {
         Ok(FenceReply { done, detail: "no majority".to_owned() })
     }
 
-    async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>> {
+    async fn publications(&self, volume: VolumeHandle) -> Result<Vec<Publication>> {
         let withdrawn = self.withdrawn.borrow().contains(&volume.volume.0);
-        Ok(Some(Publication { gateway: "a".to_owned(), opened: true, withdrawn, read_only: false }))
+        let to = |gateway: &str, withdrawn| Publication {
+            gateway: gateway.to_owned(),
+            opened: true,
+            withdrawn,
+            ..Default::default()
+        };
+        Ok(vec![to("b", false), to("a", withdrawn)])
     }
 
     async fn policies(&self) -> Result<Vec<String>> {
