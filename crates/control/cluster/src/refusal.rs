@@ -249,7 +249,7 @@ refusals! {
          delete the volume";
     MayNotShrink { segment: SegmentId, why: &'static str } = Precondition, "may_not_shrink",
         "segment {segment} cannot continue with one copy: {why}",
-        "only volumes created with `--min-copies 1` can continue with one of two copies; bring the other one back";
+        "bring the other copy back; `quoin volume set --min-copies 1` lets a volume continue with one of two";
     NoStewardNeeded(volume: VolumeId) = Precondition, "no_steward_needed",
         "volume {volume} is attached and needs no steward",
         "nothing needs to be done";

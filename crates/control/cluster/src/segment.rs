@@ -40,7 +40,8 @@ pub enum Reason {
     GivenUp,
     /// Its segment was salvaged from it.
     Salvaged,
-    /// Its standby grew while too few nodes were online for all copies. The managers add the others.
+    /// Its standby grew while too few nodes were online for all copies, or it was alone when its volume's minimum was
+    /// raised. The managers add the others.
     Degraded,
 }
 

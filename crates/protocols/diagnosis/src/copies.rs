@@ -117,6 +117,10 @@ impl Group {
     }
 }
 
+/// The price of letting one of two copies continue alone (rule C3).
+pub const RISK_OF_ONE_ALONE: &str = "If one copy is away, the other continues alone after a pause. What is written \
+    meanwhile exists only once, and is lost if that disk fails.";
+
 /// What a volume risks with so few copies, if it is anything more than usual.
 pub const fn risk_of(copies: u64) -> Option<&'static str> {
     match copies {
@@ -125,8 +129,8 @@ pub const fn risk_of(copies: u64) -> Option<&'static str> {
              and damaged blocks cannot be repaired",
         ),
         2 => Some(
-            "with two copies, the volume's clients wait whenever either machine is down, unless it was created \
-             with `--min-copies 1`",
+            "with two copies, the volume's clients wait whenever either machine is down, unless it has \
+             `--min-copies 1`",
         ),
         _ => None,
     }

@@ -99,7 +99,7 @@ macro_rules! commands {
     (
         $($name:ident($this:pat) = $stored:ident, $needs:expr;)*
         ---
-        $($amending:ident = $amendment:ident, $amendment_needs:expr;)*
+        $($amending:ident $(($that:pat))? = $amendment:ident, $amendment_needs:expr;)*
     ) => {
         /// A change of the state.
         #[derive(Clone, PartialEq, Eq, Debug)]
@@ -126,7 +126,7 @@ macro_rules! commands {
             pub fn needs(&self) -> Format {
                 match self {
                     $(Self::$name($this) => $needs,)*
-                    $(Self::$amending(_) => $amendment_needs,)*
+                    $(Self::$amending($($that,)? ..) => $amendment_needs,)*
                 }
             }
 
@@ -257,7 +257,7 @@ commands! {
     RecordMember(_) = RecordMember, V7;
     Revoke(_) = Revoke, V6;
     ---
-    ModifyVolume = Modify, V5;
+    ModifyVolume(command) = Modify, if command.sets_min_replicas { V7 } else { V5 };
     LimitVolume = Limit, V6;
     Rewrap = Rewrap, V6;
     DeleteUnused = DeleteUnused, V5;

@@ -106,14 +106,23 @@ pub struct ModifyVolume {
     pub remove_labels: Vec<String>,
     /// Whether any gateway may open the volume again.
     pub unguard: bool,
+    /// Whether `min_replicas` is to be set.
+    pub sets_min_replicas: bool,
+    /// The fewest copies that it may run with; `None` for a majority.
+    pub min_replicas: Option<u32>,
 }
 
-amendment_codec!(ModifyVolume <=> stored::Modify { durability, set_labels, remove_labels, unguard });
+amendment_codec!(ModifyVolume <=> stored::Modify {
+    durability, set_labels, remove_labels, unguard, sets_min_replicas, min_replicas
+});
 
 impl ModifyVolume {
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         let volume = state.living(self.volume)?;
         let mut settings = volume.settings.clone();
+        if self.sets_min_replicas {
+            rules::check_min_replicas(self.min_replicas, settings.replicas)?;
+        }
         settings.labels.retain(|key, _| !self.remove_labels.contains(key));
         settings.labels.extend(self.set_labels.clone());
         settings.durability = self.durability.unwrap_or(settings.durability);
@@ -127,8 +136,39 @@ impl ModifyVolume {
                 volume.access = Access::Open;
             }
         });
+        if self.sets_min_replicas {
+            set_min_replicas(state, self.volume, self.min_replicas);
+        }
         Ok(())
     }
+}
+
+/// Changes no configuration (rule C3). A copy that is alone stays so until another one has caught up.
+fn set_min_replicas(state: &mut State, id: VolumeId, min: Option<u32>) {
+    let volume = &state.volumes[&id];
+    if volume.settings.min_replicas == min {
+        return;
+    }
+    let name = volume.name.clone();
+    let could_shrink = volume.may_shrink();
+    state.change_volume(id, |volume| {
+        volume.settings.min_replicas = min;
+        if could_shrink && !volume.may_shrink() {
+            // Without an outdated copy, only the former minimum told repair that these segments lack one.
+            for segment in &mut volume.segments {
+                let voters: Vec<_> = segment.voters().map(|voter| voter.id).collect();
+                if voters.len() == 1 {
+                    segment.set_reason(&voters, Reason::Degraded);
+                }
+            }
+        }
+    });
+    let min = min.map_or_else(|| "a majority".to_owned(), |min| min.to_string());
+    state.record(
+        "volume_minimum_changed",
+        &name,
+        format!("the minimum of volume {name} was set to {min} of its copies"),
+    );
 }
 
 /// Gives a volume another name. That ends its attachment, because a gateway knows a volume by the name that it had then.

@@ -122,6 +122,13 @@ fn policies_come_back_unless_they_make_no_sense_and_snapshots_remember_theirs() 
 }
 
 #[test]
+fn the_missing_one_of_two_copies_may_have_been_allowed_to_go_on_alone() {
+    let disks = disks(2, 2);
+    assert_eq!(found(&disks), ["db 1 Whole"]);
+    assert_eq!(found(&disks[..1]), ["db 1 Doubtful"]);
+}
+
+#[test]
 fn missing_disks_are_named_and_so_is_what_may_be_lost_with_them() {
     let mut disks = disks(3, 3);
     let rebuilt = rebuild(&disks[..2], 0).unwrap();

@@ -52,7 +52,7 @@ pub(crate) enum Command {
     Resize(resize::ResizeArgs),
     /// Rename a volume that has no clients
     Rename(rename::RenameArgs),
-    /// Change a volume's durability or labels, even while it is in use
+    /// Change a volume's durability, minimum of copies or labels, even while it is in use
     Set(set::SetArgs),
     /// Copy what a clone inherits, so that it no longer needs its source
     Flatten(flatten::FlattenArgs),

@@ -7,6 +7,8 @@ use crate::failure::Failure;
 use crate::view::{Report, json};
 use clap::{ArgGroup, Args};
 use quoin_api::v1;
+use quoin_cluster::majority::halves;
+use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_types::Durability;
 
 #[derive(Debug, Args)]
@@ -17,6 +19,9 @@ pub(crate) struct SetArgs {
     /// When writes survive a power failure: after the client's next flush (`flush`), or at once (`write-through`)
     #[arg(long, group = "change")]
     durability: Option<Durability>,
+    /// The fewest copies it needs to stay available; 1 lets a volume with two copies survive the loss of one
+    #[arg(long, value_name = "N|majority", value_parser = minimum, group = "change")]
+    min_copies: Option<u32>,
     /// Set these labels
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', group = "change")]
     label: Vec<String>,
@@ -33,7 +38,7 @@ pub(crate) struct SetArgs {
     #[arg(long, group = "change")]
     unguarded: bool,
     /// Continue without a source that is lost for good. Whatever was not copied from it is lost too
-    #[arg(long, group = "change", conflicts_with_all = ["durability", "label", "remove_label", "policy", "no_policy", "unguarded"])]
+    #[arg(long, group = "change", conflicts_with_all = ["durability", "min_copies", "label", "remove_label", "policy", "no_policy", "unguarded"])]
     forget_source: bool,
     /// With --forget-source: do not ask for confirmation
     #[arg(long, requires = "forget_source")]
@@ -51,12 +56,56 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         remove_labels: args.remove_label,
         durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
         unguard: args.unguarded,
-        min_replicas: None,
+        min_replicas: args.min_copies,
         volume: Some(lookup::get(client, &args.name).await?.reference()),
     };
     let volume = client.ask(Cluster::modify_volume, request).await?;
+    let mut text = format!("changed {}\n", args.name);
+    if let Some(min) = args.min_copies {
+        text += &effect_of_minimum(&volume, min)?;
+    }
     if args.durability.is_some() {
         applied::check(client, &volume, "durability").await?;
     }
-    Ok(Report::new(format!("changed {}\n", args.name), json::Volume::from(&volume)))
+    Ok(Report::new(text, json::Volume::from(&volume)))
+}
+
+/// In the API, 0 stands for a majority.
+fn minimum(text: &str) -> Result<u32, &'static str> {
+    if text == "majority" {
+        return Ok(0);
+    }
+    text.parse::<u32>().ok().filter(|min| *min > 0).ok_or("write a number of copies, or `majority`")
+}
+
+/// A line for the report, or nothing.
+fn effect_of_minimum(volume: &v1::Volume, min: u32) -> Result<String, Failure> {
+    if volume.min_replicas != min {
+        return Err(Failure::failed(
+            "the cluster managers have not applied --min-copies, but only any other changes",
+        )
+        .hint("upgrade them if they are older than 0.4.0, and try again"));
+    }
+    let is_alone = volume.segments.iter().any(|segment| halves(segment).iter().all(|half| half.len() <= 1));
+    Ok(match (volume.replicas, min) {
+        (2, 1) => format!("{RISK_OF_ONE_ALONE}\n"),
+        (2.., _) if is_alone => {
+            "One copy is alone now, and keeps taking writes until another has caught up.\n".to_owned()
+        }
+        _ => String::new(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minimum_that_is_ignored_or_not_yet_met_is_reported() {
+        let segment = v1::Segment { replicas: vec![v1::Replica::default()], ..Default::default() };
+        let volume = v1::Volume { replicas: 2, segments: vec![segment], ..Default::default() };
+        assert!(effect_of_minimum(&volume, 1).is_err());
+        assert!(effect_of_minimum(&volume, minimum("majority").unwrap()).unwrap().contains("alone now"));
+        assert!(minimum("0").is_err());
+    }
 }

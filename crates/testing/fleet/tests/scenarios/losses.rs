@@ -93,6 +93,38 @@ fn salvage_from(fleet: &mut Fleet, node: &str, loss: SalvageLoss) -> SalvagePlan
     salvage(fleet, Some(plan)).unwrap()
 }
 
+fn set_minimum(fleet: &mut Fleet, min: u32) -> Result<v1::Volume, Refused> {
+    let volume = publications::volume(fleet, db(fleet).id.0);
+    fleet.call(v1::ModifyVolumeRequest { volume, min_replicas: Some(min), ..Default::default() })
+}
+
+#[test]
+fn a_lower_minimum_ends_a_wait_and_a_higher_one_holds_from_the_next_failure() {
+    let mut fleet = with_volume(2, 0, 0);
+    lose(&mut fleet, &[2]);
+    assert!(set_minimum(&mut fleet, 3).is_err());
+    assert_eq!(places(&fleet), (vec![1, 2], vec![]));
+    assert_eq!(set_minimum(&mut fleet, 1).unwrap().min_replicas, 1);
+    fleet.run(5 * SECOND);
+    assert_eq!(set_minimum(&mut fleet, 0).unwrap().min_replicas, 0);
+    assert_eq!(places(&fleet), (vec![1], vec![2]));
+    bring_back(&mut fleet, 2);
+    fleet.until(5 * MINUTE, is_at_rest);
+    lose(&mut fleet, &[1]);
+    assert_eq!(places(&fleet), (vec![1, 2], vec![]));
+}
+
+#[test]
+fn a_copy_that_is_alone_gets_a_new_partner_after_the_minimum_was_raised() {
+    let mut fleet = with_volume(2, 1, 0);
+    lose(&mut fleet, &[2]);
+    set_minimum(&mut fleet, 2).unwrap();
+    remove(&mut fleet, 2).unwrap();
+    fleet.add_node();
+    fleet.until(5 * MINUTE, is_at_rest);
+    assert_eq!(places(&fleet), (vec![1, 3], vec![]));
+}
+
 #[test]
 fn after_a_reboot_the_outdated_copy_catches_up_and_no_other_is_made() {
     for is_detached in [false, true] {

@@ -105,6 +105,8 @@ pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Nex
         set_labels: request.set_labels.clone(),
         remove_labels: removed.into_keys().collect(),
         unguard: request.unguard,
+        sets_min_replicas: request.min_replicas.is_some(),
+        min_replicas: request.min_replicas.filter(|min| *min > 0),
     };
     cx.propose(command, changed_volume)
 }
