@@ -44,8 +44,8 @@ fn writes_wait_while_two_nodes_are_gone_and_the_status_says_why() {
     let machines = status["machines"].as_array().unwrap();
     assert_eq!(machines.iter().filter(|machine| machine["state"] == "down").count(), 2, "{machines:?}");
     assert_eq!(status["managers"][0]["machine"], "manager-1");
-    let no_disk = dev.quoin(&["node", "maintenance", "manager-1", "--for", "1m"]).code(3).stderr;
-    assert!(no_disk.contains("machine manager-1 has no storage node"), "{no_disk}");
+    let no_disk = dev.quoin(&["node", "maintenance", "manager-1", "--for", "1m"]).ok().stdout;
+    assert!(no_disk.contains("manager-1 in maintenance"), "{no_disk}");
     // For longer than a lease, no request may succeed or fail.
     assert!(!nbd.answers_within(Duration::from_secs(3)).unwrap(), "a write was answered without a majority");
 

@@ -51,12 +51,9 @@ pub(crate) struct Stopping<'a> {
 
 impl<'a> Stopping<'a> {
     pub(crate) fn new(view: View<'a>, nodes: &'a BTreeSet<NodeId>) -> Self {
-        let all = view.state.nodes().values();
-        let in_maintenance = all.filter(|node| view.maintenance(node).is_some()).map(|node| node.id);
-        let in_maintenance = in_maintenance
-            .chain(view.live.proposed_for_maintenance())
-            .filter(|id| !nodes.contains(id))
-            .collect();
+        let others = view.state.nodes().keys().copied().filter(|id| !nodes.contains(id));
+        let in_maintenance =
+            others.filter(|id| view.live.is_in_maintenance(view.state, &Process::Node(*id))).collect();
         let is_down = nodes.iter().all(|node| view.presence(*node) == Presence::Unreachable);
         Self { view, machines: Machines::new(&view), nodes, in_maintenance, is_down }
     }
@@ -117,9 +114,14 @@ impl<'a> Stopping<'a> {
 
     /// Whether no manager is about to stop. One or two managers have a majority only then.
     fn keeps_all_managers(&self) -> bool {
-        let stops =
-            |address: &str| self.is_on(self.nodes, address) || self.is_on(&self.in_maintenance, address);
+        let stops = |address: &str| self.is_on(self.nodes, address) || self.is_in_maintenance(address);
         !self.view.state.managers().values().any(|manager| stops(&manager.address))
+    }
+
+    /// Whether the manager with this address may stop at any moment.
+    fn is_in_maintenance(&self, address: &str) -> bool {
+        self.is_on(&self.in_maintenance, address)
+            || self.view.live.is_in_maintenance(self.view.state, &Process::Manager(address.to_owned()))
     }
 
     /// Whether the manager with this address shares a machine with one of the nodes.
@@ -166,13 +168,14 @@ impl<'a> Stopping<'a> {
 
     /// Why the managers would have no majority, in words. `voters` are their member ids, each with whether it answers.
     /// If all other managers are well and still too few, the machine may stop, because clients do not wait for managers.
-    pub(crate) fn stalls_managers(&self, voters: &[(u64, bool)]) -> Option<String> {
+    /// `own` has the addresses of the machine's managers if it has no storage nodes.
+    pub(crate) fn stalls_managers(&self, own: &BTreeSet<String>, voters: &[(u64, bool)]) -> Option<String> {
         let state = self.view.state;
         let managers = voters.iter().filter_map(|(id, answers)| Some((state.managers().get(id)?, *answers)));
-        let others: Vec<_> =
-            managers.filter(|(manager, _)| !self.is_on(self.nodes, &manager.address)).collect();
+        let stops = |address: &str| own.contains(address) || self.is_on(self.nodes, address);
+        let others: Vec<_> = managers.filter(|(manager, _)| !stops(&manager.address)).collect();
         let lacks = others.iter().filter_map(|(manager, answers)| match answers {
-            _ if self.is_on(&self.in_maintenance, &manager.address) => {
+            _ if self.is_in_maintenance(&manager.address) => {
                 Some(format!("manager {} is in maintenance", manager.number))
             }
             false => Some(format!("manager {} does not answer", manager.number)),

@@ -60,6 +60,8 @@ pub struct State {
     pub(crate) managers: BTreeMap<u64, Manager>,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) hosts: BTreeMap<Process, Host>,
+    /// By address, when the maintenance of managers ends whose machines have no storage nodes.
+    pub(crate) manager_maintenance: BTreeMap<String, ClusterTime>,
     pub(crate) volumes: BTreeMap<VolumeId, Volume>,
     pub(crate) retired_disks: BTreeMap<DiskId, NodeId>,
     pub(crate) recoveries: Vec<Recovery>,

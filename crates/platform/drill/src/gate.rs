@@ -16,7 +16,8 @@ const SLACK: Duration = Duration::from_secs(5);
 
 /// A maintenance that the drill has announced.
 pub(crate) struct Maintenance {
-    node: String,
+    /// A storage node, or a machine without any.
+    name: String,
     length: Duration,
     until: Moment,
     term: u64,
@@ -26,25 +27,21 @@ impl Maintenance {
     /// Whether it has not expired, and nobody has ended it or announced another one in its place. Maintenance has no
     /// owner, so only its end tells. A new leader's clock may go back as far as the announcement.
     pub(crate) fn stands(&self, sight: &Sight, now: Moment) -> bool {
-        let left = Duration::from_millis(sight.node(&self.node).map_or(0, |node| node.maintenance_ms));
+        let own = sight.in_maintenance().find(|(name, _)| *name == self.name);
+        let left = Duration::from_millis(own.map_or(0, |(_, left_ms)| left_ms));
         let expected = self.until.since(now);
         let most = if sight.status.raft_term == self.term { expected + SLACK } else { self.length };
         !left.is_zero() && (expected.saturating_sub(SLACK)..=most).contains(&left)
     }
 }
 
-fn announcement(node: String, length: Duration) -> Request {
+fn announcement(name: String, length: Duration) -> Request {
     let for_ms = length.as_millis() as u64;
-    Request::Maintenance(v1::AnnounceMaintenanceRequest {
-        name: node,
-        for_ms,
-        force: false,
-        exclusive: for_ms > 0,
-    })
+    Request::Maintenance(v1::AnnounceMaintenanceRequest { name, for_ms, force: false, exclusive: for_ms > 0 })
 }
 
 pub(crate) fn check_no_maintenance(sight: &Sight) -> Result<(), String> {
-    sight.in_maintenance().map_or(Ok(()), |node| Err(format!("{} is in maintenance", node.name)))
+    sight.in_maintenance().next().map_or(Ok(()), |(name, _)| Err(format!("{name} is in maintenance")))
 }
 
 impl<S: Site> Drill<S> {
@@ -62,7 +59,7 @@ impl<S: Site> Drill<S> {
             };
             self.end_maintenance().await;
             let now = self.site.now();
-            refused_since = refused_since.filter(|_| sight.in_maintenance().is_none());
+            refused_since = refused_since.filter(|_| sight.in_maintenance().next().is_none());
             if now.since(*refused_since.get_or_insert(now)) >= REFUSED_MAX || now.since(start) >= RECOVERY_MAX
             {
                 return Err(Halt::Skip(why));
@@ -85,16 +82,16 @@ impl<S: Site> Drill<S> {
         target: &Target,
         sight: &Sight,
     ) -> Result<Sight, String> {
-        // Maintenance belongs to storage nodes. A gateway is part of no majority, and needs none.
+        // A gateway is part of no majority, and needs no maintenance.
         let machine =
             sight.machine(|machine| machine.name == fault.machine).filter(|_| *target != Target::Gateway);
-        if let Some(node) = machine.and_then(|machine| machine.nodes.first()).cloned() {
+        if let Some(name) = machine.map(|machine| machine.nodes.first().unwrap_or(&machine.name).clone()) {
             // Nobody knows how long a machine takes to boot.
             let away = if fault.kind == Kind::Reboot { RECOVERY_MAX } else { fault.length };
             let length = self.cause_max() + away + MARGIN;
-            self.site.request(announcement(node.clone(), length)).await?;
+            self.site.request(announcement(name.clone(), length)).await?;
             let until = self.site.now() + length;
-            self.maintenance = Some(Maintenance { node, length, until, term: sight.status.raft_term });
+            self.maintenance = Some(Maintenance { name, length, until, term: sight.status.raft_term });
         }
         let last = self.look().await?;
         if self.maintenance.is_none() {
@@ -113,7 +110,7 @@ impl<S: Site> Drill<S> {
             && let Ok(sight) = self.site.look().await
             && let Some(own) = self.maintenance.as_ref().filter(|own| own.stands(&sight, self.site.now()))
         {
-            let _ = self.site.request(announcement(own.node.clone(), Duration::ZERO)).await;
+            let _ = self.site.request(announcement(own.name.clone(), Duration::ZERO)).await;
         }
         self.maintenance = None;
     }

@@ -50,8 +50,11 @@ impl Sight {
         self.status.machines.iter().find(|machine| is_it(machine))
     }
 
-    pub(crate) fn in_maintenance(&self) -> Option<&v1::Node> {
-        self.status.nodes.iter().find(|node| node.maintenance_ms > 0)
+    /// The storage nodes and then the machines that are in maintenance, each with the milliseconds that are left.
+    pub(crate) fn in_maintenance(&self) -> impl Iterator<Item = (&str, u64)> {
+        let nodes = self.status.nodes.iter().map(|node| (node.name.as_str(), node.maintenance_ms));
+        let machines = self.status.machines.iter().map(|one| (one.name.as_str(), one.maintenance_ms));
+        nodes.chain(machines).filter(|(_, left_ms)| *left_ms > 0)
     }
 
     /// What has failed on other machines than this one. A storage node that no volume needs does not count.

@@ -1,7 +1,7 @@
 //! Q2: looks for the effect of a fault. What its program says proves nothing.
 
 use crate::{Fault, Kind, Member, Sight, Trouble, Verdict};
-use quoin_api::v1::{NodeHealth, ReplicaHealth};
+use quoin_api::v1::{NodeHealth, ReplicaHealth, ReplicaReason};
 
 /// What has been seen since just before a fault.
 pub(crate) struct Watch {
@@ -40,10 +40,10 @@ impl Watch {
         self.has_new_life |=
             self.life_before.as_ref().zip(life.as_ref()).is_some_and(|(before, now)| before != now);
         self.was_missed |= match &self.fault.member {
-            // A copy on a slow disk has to catch up even without a fault.
-            Member::Node(name) => {
-                sight.copy_on(name).is_some_and(|copy| copy.health() == ReplicaHealth::Missing)
-            }
+            // A copy on a slow disk has to catch up even without a fault. One of two may be left out between two looks.
+            Member::Node(name) => sight.copy_on(name).is_some_and(|copy| {
+                copy.health() == ReplicaHealth::Missing || copy.reason() == ReplicaReason::Outdated
+            }),
             Member::Manager(_) => false,
             Member::Gateway(_) => sight.volume.silent_gateway().is_some(),
         };

@@ -3,22 +3,22 @@
 //! decides anything.
 
 use super::Live;
-use quoin_cluster::ClusterTime;
-use quoin_types::NodeId;
-use std::collections::BTreeSet;
+use quoin_cluster::{ClusterTime, Process, State};
 
 impl Live {
     /// Must be called before maintenance is proposed. If the outcome never arrives, the maintenance counts until its end.
-    pub(crate) fn proposing_maintenance(&mut self, nodes: &BTreeSet<NodeId>, until: ClusterTime) {
-        self.proposed_maintenance.extend(nodes.iter().map(|node| (*node, until)));
+    pub(crate) fn proposing_maintenance(&mut self, processes: &[Process], until: ClusterTime) {
+        self.proposed_maintenance.extend(processes.iter().map(|process| (process.clone(), until)));
     }
 
-    /// The proposal for these nodes was carried out or refused.
-    pub(crate) fn maintenance_decided(&mut self, nodes: &BTreeSet<NodeId>) {
-        self.proposed_maintenance.retain(|node, _| !nodes.contains(node));
+    /// The proposal for these processes was carried out or refused.
+    pub(crate) fn maintenance_decided(&mut self, processes: &[Process]) {
+        self.proposed_maintenance.retain(|process, _| !processes.contains(process));
     }
 
-    pub(crate) fn proposed_for_maintenance(&self) -> impl Iterator<Item = NodeId> {
-        self.proposed_maintenance.iter().filter(|(_, until)| self.now() < **until).map(|(node, _)| *node)
+    /// Whether maintenance is announced or proposed for a process.
+    pub(crate) fn is_in_maintenance(&self, state: &State, process: &Process) -> bool {
+        self.now() < state.maintenance_until(process)
+            || self.proposed_maintenance.get(process).is_some_and(|until| self.now() < *until)
     }
 }

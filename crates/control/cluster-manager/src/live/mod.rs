@@ -46,7 +46,7 @@ use key_orders::KeyOrders;
 use load::LoadMeter;
 use names::Newcomer;
 use nodes::Contact;
-use quoin_cluster::{ClusterTime, Host, State};
+use quoin_cluster::{ClusterTime, Host, Process, State};
 use quoin_types::{GatewayId, InstanceId, Moment, NodeId, VolumeId};
 use refusals::Refusals;
 use restarts::Restart;
@@ -97,8 +97,8 @@ pub(crate) struct Live {
     /// When an attachment of each volume to each gateway was last proposed.
     attaching: BTreeMap<(VolumeId, GatewayId), ClusterTime>,
     arrivals: BTreeMap<VolumeId, Arrival>,
-    /// The nodes whose maintenance is proposed, each with its end.
-    proposed_maintenance: BTreeMap<NodeId, ClusterTime>,
+    /// The processes whose maintenance is proposed, each with its end.
+    proposed_maintenance: BTreeMap<Process, ClusterTime>,
     refused_nodes: Refusals,
     refused_gateways: Refusals,
     refused_joins: Refusals,

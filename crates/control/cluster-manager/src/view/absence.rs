@@ -103,6 +103,8 @@ impl View<'_> {
         let mut message =
             v1::Machine { name: machine.name.clone(), id: machine.id.clone(), ..v1::Machine::default() };
         for process in &machine.processes {
+            let left = self.state.maintenance_until(process).since(self.now());
+            message.maintenance_ms = message.maintenance_ms.max(millis(left));
             match process {
                 Process::Node(id) => message.nodes.push(self.node_name(*id)),
                 Process::Manager(address) => message.managers.push(manager_number(self.state, address)),

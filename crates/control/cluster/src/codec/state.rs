@@ -31,6 +31,11 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         managers: state.managers.iter().map(manager_to_message).collect(),
         nodes: state.nodes.values().map(node_to_message).collect(),
         hosts: state.hosts.iter().map(host_to_message).collect(),
+        manager_maintenance: state
+            .manager_maintenance
+            .iter()
+            .map(|(address, until)| (address.clone(), until.as_millis()))
+            .collect(),
         records: Vec::new(),
         volumes: in_head.map(|known| volume::to_message(known, false)).collect(),
         retired_disks: state
@@ -98,6 +103,9 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         let policy = Policy::from_message(stored)?;
         policy.check().map_err(|_| CodecError::Field("a policy"))?;
         state.policies.insert(policy.name.clone(), policy);
+    }
+    for (address, until_ms) in message.manager_maintenance {
+        state.manager_maintenance.insert(address, ClusterTime::from_millis(until_ms));
     }
     for record in message.hosts {
         state.put_host(HostRecord::from_message(record)?);

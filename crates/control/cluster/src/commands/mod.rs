@@ -180,6 +180,7 @@ commands! {
     SetNodeMode(_) = SetNodeMode, V5;
     LabelNode(_) = LabelNode, V5;
     AnnounceMaintenance(_) = AnnounceMaintenance, V5;
+    AnnounceManagerMaintenance(_) = AnnounceManagerMaintenance, V7;
 
     CreateVolume(command) = CreateVolume, command.needs();
     ResizeVolume(command) = ResizeVolume, command.needs();

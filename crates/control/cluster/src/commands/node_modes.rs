@@ -1,10 +1,11 @@
-//! What operators want of storage nodes.
+//! What operators want of storage nodes and machines.
 
 use super::Outcome;
 use crate::codec::codec;
-use crate::{ClusterTime, Labels, Mode, Refusal, State, rules};
+use crate::{ClusterTime, Labels, Mode, Process, Refusal, State, rules};
 use quoin_api::v1;
 use quoin_types::NodeId;
+use std::collections::BTreeSet;
 
 /// Sets whether a storage node gets new replicas, and whether it keeps those that it has.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -105,5 +106,54 @@ impl AnnounceMaintenance {
             }
         }
         Ok(Outcome::Done)
+    }
+}
+
+/// Like [`AnnounceMaintenance`], for a machine with managers and no storage nodes, such as a witness.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AnnounceManagerMaintenance {
+    /// The machine's name.
+    pub machine: String,
+    /// The addresses of its managers.
+    pub managers: BTreeSet<String>,
+    /// The leader's cluster time.
+    pub at: ClusterTime,
+    /// When the maintenance ends.
+    pub until: ClusterTime,
+}
+
+codec!(AnnounceManagerMaintenance <=> v1::AnnounceManagerMaintenanceCommand {
+    machine, managers; at: cluster_time_ms, until: until_ms
+});
+
+impl AnnounceManagerMaintenance {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { ref machine, ref managers, at, until } = *self;
+        if !managers.iter().all(|address| state.managers.values().any(|known| known.address == *address)) {
+            return Err(Refusal::OtherManagers);
+        }
+        state.time = state.time.max(at);
+        state.manager_maintenance.extend(managers.iter().map(|address| (address.clone(), until)));
+        state.manager_maintenance.retain(|_, end| *end > at);
+        let (kind, text) = match until.since(at).as_secs().div_ceil(60) {
+            0 => ("maintenance_over", format!("the maintenance of machine {machine} is over")),
+            minutes => {
+                ("maintenance_announced", format!("machine {machine} may be away for {minutes} minutes"))
+            }
+        };
+        state.record(kind, machine, text);
+        Ok(Outcome::Done)
+    }
+}
+
+impl State {
+    /// When the maintenance that was announced for this very process ends, or has ended.
+    pub fn maintenance_until(&self, process: &Process) -> ClusterTime {
+        let until = match process {
+            Process::Node(id) => self.nodes.get(id).map(|node| node.maintenance_until),
+            Process::Manager(address) => self.manager_maintenance.get(address).copied(),
+            Process::Gateway(_) | Process::Mover(_) => None,
+        };
+        until.unwrap_or(ClusterTime::ZERO)
     }
 }

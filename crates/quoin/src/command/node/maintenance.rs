@@ -7,7 +7,7 @@ use crate::failure::{Failure, Kind};
 use crate::units::duration::{Period, human};
 use crate::view::{Report, json};
 use clap::Args;
-use quoin_api::v1::{AnnounceMaintenanceRequest, GetStatusRequest, Node};
+use quoin_api::v1::{AnnounceMaintenanceRequest, GetStatusRequest};
 use quoin_rpc::is_unreachable;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -38,7 +38,7 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
             Failure::bad_usage("--for must be more than zero").hint("to end a maintenance, use --end")
         );
     }
-    let name = node_on(client, &args.node).await?.id.to_string();
+    let name = target(client, &args.node).await?;
     let for_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     let request = AnnounceMaintenanceRequest { name, for_ms, force: args.force, exclusive: false };
     let timeout = args.wait.map_or(Duration::ZERO, time_limit);
@@ -49,9 +49,10 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     })
     .await?;
     let names: Vec<&str> = reply.nodes.iter().map(|node| node.name.as_str()).collect();
-    let names = names.join(", ");
+    let names = if names.is_empty() { args.node.clone() } else { names.join(", ") };
     let text = match args.end {
         true => format!("ended the maintenance of {names}\n"),
+        false if reply.nodes.is_empty() => format!("{names} in maintenance for {}\n", human(length)),
         false => format!(
             "{names} in maintenance for {}: copies are not rebuilt elsewhere until then\n",
             human(length)
@@ -61,18 +62,20 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     Ok(Report::new(text, serde_json::json!({ "nodes": nodes })))
 }
 
-/// The storage node with this name, or else one on the machine with this name.
-async fn node_on(client: &Client, name: &str) -> Result<Node, Failure> {
+/// What the managers call the machine: the id of one of its storage nodes, or its name if it has none.
+async fn target(client: &Client, name: &str) -> Result<String, Failure> {
     let unknown = match lookup::get(client, name).await {
         Err(failure) if failure.kind == Kind::NotFound => failure,
-        found => return found,
+        found => return found.map(|node| node.id.to_string()),
     };
     let status = client.ask(Cluster::get_status, GetStatusRequest { brief: true }).await?;
     let machine = status.machines.iter().find(|machine| machine.name == name).ok_or(unknown)?;
-    status.nodes.into_iter().find(|node| machine.nodes.contains(&node.name)).ok_or_else(|| {
-        Failure::not_found(format!("machine {name} has no storage node, so no maintenance can be announced"))
-            .hint("before you stop it, run `quoin status --wait`, and let the maintenance of other machines end")
-    })
+    match status.nodes.iter().find(|node| machine.nodes.contains(&node.name)) {
+        Some(node) => Ok(node.id.to_string()),
+        None if !machine.managers.is_empty() => Ok(name.to_owned()),
+        None => Err(Failure::not_found(format!("machine {name} has no storage node or manager"))
+            .hint("it needs no maintenance: stop its clients, and then the machine")),
+    }
 }
 
 /// Whether asking again may get another answer.

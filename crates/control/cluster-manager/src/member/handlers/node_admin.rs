@@ -2,11 +2,14 @@
 
 use super::lookup::node_called;
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
+use crate::machines::Machines;
 use crate::stopping::Stopping;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
-use quoin_cluster::commands::{AnnounceMaintenance, LabelNode, RemoveNode, SetNodeMode};
-use quoin_cluster::{Feature, Mode, Outcome, Refusal, rules};
+use quoin_cluster::commands::{
+    AnnounceMaintenance, AnnounceManagerMaintenance, LabelNode, RemoveNode, SetNodeMode,
+};
+use quoin_cluster::{ClusterTime, Command, Feature, Mode, Outcome, Process, Refusal, rules};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,20 +54,20 @@ pub(crate) fn label(request: &v1::LabelNodeRequest, cx: &mut Context<'_>) -> Nex
     cx.change(plan, changed_node)
 }
 
-/// Announces the maintenance of all nodes of a machine.
+/// Announces the maintenance of a machine.
 pub(crate) fn announce_maintenance(
     request: &v1::AnnounceMaintenanceRequest,
     cx: &mut Context<'_>,
 ) -> Next<v1::AnnounceMaintenanceReply> {
     if matches!(cx.trigger, Trigger::Applied(_)) {
-        let nodes = of_machine(&request.name, cx)?;
-        cx.live.maintenance_decided(&nodes);
+        let processes = Leaving::called(&request.name, cx)?.processes();
+        cx.live.maintenance_decided(&processes);
     }
     cx.change(
         |cx| plan_maintenance(request, cx),
         |_, cx| {
-            let nodes =
-                of_machine(&request.name, cx)?.into_iter().map(|id| cx.view().node(&cx.state.nodes()[&id]));
+            let ids = Leaving::called(&request.name, cx)?.nodes;
+            let nodes = ids.into_iter().map(|id| cx.view().node(&cx.state.nodes()[&id]));
             Ok(v1::AnnounceMaintenanceReply { nodes: nodes.collect() })
         },
     )
@@ -74,20 +77,21 @@ fn plan_maintenance(
     request: &v1::AnnounceMaintenanceRequest,
     cx: &mut Context<'_>,
 ) -> Next<v1::AnnounceMaintenanceReply> {
-    // The leader notes the maintenance before it proposes it, so the command must not be refused for its format.
     cx.require(Feature::Machines.since())?;
-    let (nodes, length) = (of_machine(&request.name, cx)?, Duration::from_millis(request.for_ms));
+    let leaving = Leaving::called(&request.name, cx)?;
+    let processes = leaving.processes();
+    let length = Duration::from_millis(request.for_ms);
     if length > MAINTENANCE_MAX {
         let message = "maintenance can be announced for 7 days at most".to_owned();
         return Err(Refusal::Invalid(message, "drain the node instead").into());
     }
-    if request.exclusive && is_in_maintenance(&nodes, cx) {
+    if request.exclusive && processes.iter().any(|process| cx.live.is_in_maintenance(cx.state, process)) {
         let message = format!("the machine of {} is in maintenance already", request.name);
         return Err(Refused::precondition("maintenance_taken", message, "ask again when that has ended"));
     }
     if !length.is_zero()
         && !request.force
-        && let Some(why) = obstacle(&nodes, cx)
+        && let Some(why) = leaving.obstacle(cx)
     {
         // A new leader may just not have heard from everybody yet.
         if cx.live.gateways_known_for() <= cx.live.patience() && cx.has_time_for(TIME_TO_ANSWER) {
@@ -98,27 +102,64 @@ fn plan_maintenance(
         return Err(Refused::precondition("maintenance_unsafe", why, hint));
     }
     let at = cx.live.now();
-    cx.live.proposing_maintenance(&nodes, at.after(length));
-    Ok(Step::propose(AnnounceMaintenance { nodes: nodes.into_iter().collect(), at, until: at.after(length) }))
+    let command = leaving.command(&request.name, at, at.after(length));
+    // The leader notes the maintenance before it proposes it, so the command must not be refused for its format.
+    cx.require(command.needs())?;
+    cx.live.proposing_maintenance(&processes, at.after(length));
+    Ok(Step::Propose(command))
 }
 
-/// The nodes that stop together with this one, and itself.
-fn of_machine(name: &str, cx: &Context<'_>) -> Result<BTreeSet<NodeId>, Refused> {
-    let node = node_called(cx.state, name)?.id;
-    let nodes = cx.state.nodes().keys().copied();
-    Ok(nodes.filter(|other| cx.state.stop_together(node, *other)).collect())
+/// Who gets a machine's maintenance: its storage nodes, or its managers if it has none.
+#[derive(Default)]
+struct Leaving {
+    nodes: BTreeSet<NodeId>,
+    /// Their addresses.
+    managers: BTreeSet<String>,
 }
 
-fn is_in_maintenance(nodes: &BTreeSet<NodeId>, cx: &Context<'_>) -> bool {
-    nodes.iter().any(|id| cx.view().maintenance(&cx.state.nodes()[id]).is_some())
-        || cx.live.proposed_for_maintenance().any(|id| nodes.contains(&id))
-}
+impl Leaving {
+    fn called(name: &str, cx: &Context<'_>) -> Result<Self, Refused> {
+        let node = match node_called(cx.state, name) {
+            Ok(node) => node.id,
+            Err(unknown) => return Self::without_nodes(name, cx).ok_or(unknown),
+        };
+        let all = cx.state.nodes().keys().copied();
+        Ok(Self {
+            nodes: all.filter(|other| cx.state.stop_together(node, *other)).collect(),
+            ..Self::default()
+        })
+    }
 
-/// Why these nodes' machine must not stop now.
-fn obstacle(nodes: &BTreeSet<NodeId>, cx: &Context<'_>) -> Option<String> {
-    let stopping = Stopping::new(cx.view(), nodes);
-    let managers = || stopping.stalls_managers(&cx.consensus.voters_heard(cx.live.patience(), cx.now));
-    stopping.harms_volumes().or_else(managers)
+    fn without_nodes(name: &str, cx: &Context<'_>) -> Option<Self> {
+        let machines = Machines::new(&cx.view());
+        let machine = machines.all().iter().find(|one| one.name == name && one.nodes().next().is_none())?;
+        let managers = machine.processes.iter().filter_map(|process| match process {
+            Process::Manager(address) => Some(address.clone()),
+            _ => None,
+        });
+        let leaving = Self { managers: managers.collect(), ..Self::default() };
+        (!leaving.managers.is_empty()).then_some(leaving)
+    }
+
+    fn processes(&self) -> Vec<Process> {
+        let managers = self.managers.iter().cloned().map(Process::Manager);
+        self.nodes.iter().copied().map(Process::Node).chain(managers).collect()
+    }
+
+    /// Why the machine must not stop now.
+    fn obstacle(&self, cx: &Context<'_>) -> Option<String> {
+        let stopping = Stopping::new(cx.view(), &self.nodes);
+        let voters = cx.consensus.voters_heard(cx.live.patience(), cx.now);
+        stopping.harms_volumes().or_else(|| stopping.stalls_managers(&self.managers, &voters))
+    }
+
+    fn command(self, name: &str, at: ClusterTime, until: ClusterTime) -> Command {
+        let Self { nodes, managers } = self;
+        match nodes.is_empty() {
+            true => AnnounceManagerMaintenance { machine: name.to_owned(), managers, at, until }.into(),
+            false => AnnounceMaintenance { nodes: nodes.into_iter().collect(), at, until }.into(),
+        }
+    }
 }
 
 fn changed_node(outcome: Outcome, cx: &Context<'_>) -> Result<v1::Node, Refused> {
