@@ -98,6 +98,39 @@ fn a_cluster_outlives_its_first_manager_a_reboot_and_a_reinstall() {
     three.sh("quoin volume create other --size 1MiB --copies 1").ok();
 }
 
+#[test]
+fn two_servers_and_a_witness_outlive_a_server() {
+    let machines = Machines::start(3);
+    let [one, two, witness] = machines.all() else { unreachable!() };
+    let token = token_of(one, "init");
+    join(two, &token);
+    add_disk(one);
+    add_disk(two);
+    let create = "quoin volume create db --size 8MiB";
+    assert_refused(one, create, "--copies 2 --min-copies 1");
+    assert!(witness.sh_with_input("quoin join --witness", &token).ok().stdout.contains("exists only once"));
+    assert_eq!(join(witness, "")["witness"], true);
+    witness.sh("test $(pgrep -cx quoin) = 1; quoin status --wait=100s").ok();
+    assert_refused(witness, "quoin disk add /srv", "is a witness");
+    assert!(one.sh(create).ok().stdout.contains("exists only once"));
+    assert_eq!(json_of(one, "volume create clone --from db")["min_replicas"], 1);
+    one.sh("quoin drill --size=4MiB --iops=100").ok();
+
+    one.sh("quoin node maintenance host-3 --for 10m").ok();
+    assert_refused(one, "quoin node maintenance host-2 --for 10m", "manager 3 is in maintenance");
+    one.sh("quoin node maintenance host-3 --end").ok();
+
+    one.kill();
+    two.until(&format!("seq 2000000 | head -c 8M >data; nbdcopy --flush data {VOLUME}"));
+    assert!(two.sh("quoin volume set db --min-copies majority").ok().stdout.contains("alone now"));
+    one.boot();
+    assert_whole(one);
+
+    assert_refused(one, "quoin leave --machine host-3 --yes", "is running");
+    assert!(witness.sh("quoin leave --yes").ok().stdout.contains("Without a witness"));
+    assert_refused(one, "quoin volume create other --size 8MiB", "--witness");
+}
+
 /// The managers may be electing a leader.
 fn token_of_name(admin: &Machine, name: &str) -> String {
     admin.until(&format!("quoin token create --machine --name {name} --managers 1")).stdout

@@ -45,6 +45,7 @@ mod standby_groups;
 pub mod standbys;
 pub mod state;
 pub mod volume;
+mod witness;
 
 pub use access::{Access, Content, Publication, PublicationStage};
 pub use commands::{

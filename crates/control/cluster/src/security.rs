@@ -65,7 +65,14 @@ impl Security {
         let processes = self.members.iter().filter(|(principal, _)| !principal.role.is_person());
         processes
             .map(|(_, member)| member)
+            .filter(move |member| !self.is_unused(member))
             .filter(move |member| if signs { member.issuer != newest } else { member.newest != newest })
+    }
+
+    /// No process renews the certificate with which a witness has joined. Its manager has the CA itself.
+    fn is_unused(&self, member: &v1::Member) -> bool {
+        let machine = member.principal.strip_prefix("gateway/").and_then(|name| self.machines.get(name));
+        machine.is_some_and(|machine| machine.witness && machine.public_key == member.public_key)
     }
 
     /// The names that storage nodes keep for a rebuild. Every node gets the whole list after each change, so it leaves

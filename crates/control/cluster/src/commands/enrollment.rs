@@ -28,9 +28,11 @@ pub struct AdmitMachine {
     pub token: Bytes,
     /// Where it would run a manager; empty if it does not want to.
     pub manager_address: String,
+    /// Whether that manager is all that it runs.
+    pub witness: bool,
 }
 
-codec!(AdmitMachine <=> v1::AdmitMachineCommand { name, public_key, token, manager_address });
+codec!(AdmitMachine <=> v1::AdmitMachineCommand { name, public_key, token, manager_address, witness });
 
 impl AdmitMachine {
     /// Whether the machine has joined with this key. Only another token with its name changes its rights after that,
@@ -59,13 +61,32 @@ impl AdmitMachine {
             security.machines.get(&self.name).map(|known| known.manager).filter(|number| *number > 0);
         // A token with a name serves the same machine each time.
         let taken = if token.name.is_empty() { token.managers_used } else { 0 };
-        if taken < token.managers && !self.manager_address.is_empty() {
+        let gets_manager = taken < token.managers && !self.manager_address.is_empty();
+        if self.witness {
+            self.check_witness(gets_manager, state)?;
+        }
+        if gets_manager {
             return self.manager_number(former, state).map(Some);
         }
         match former.filter(|number| state.has_manager(*number)) {
             Some(number) => Err(Refusal::MachineWasManager(self.name.clone(), number)),
             None => Ok(None),
         }
+    }
+
+    fn check_witness(&self, gets_manager: bool, state: &State) -> Result<(), Refusal> {
+        if !gets_manager {
+            let message = "a witness runs a cluster manager, but this token admits no further one".to_owned();
+            return Err(Refusal::Invalid(
+                message,
+                "use a token from `quoin token create --machine --managers 1`",
+            ));
+        }
+        if state.nodes.values().any(|node| node.machine == self.name) {
+            let message = format!("machine {} has storage nodes, so it cannot be a witness", self.name);
+            return Err(Refusal::Invalid(message, "leave out --witness, or take the machine out first"));
+        }
+        Ok(())
     }
 
     fn gateway(&self) -> Principal {
@@ -118,7 +139,8 @@ impl AdmitMachine {
         let machine = v1::JoinedMachine {
             name: self.name.clone(),
             public_key: self.public_key.to_vec(),
-            roles: token.roles.clone(),
+            roles: if self.witness { vec![Role::Gateway.to_string()] } else { token.roles.clone() },
+            witness: self.witness,
             // Their identities are on their disks, and outlive a reinstall.
             nodes: security.machines.remove(&self.name).map(|former| former.nodes).unwrap_or_default(),
             manager: manager.unwrap_or(0),
@@ -264,7 +286,7 @@ impl State {
         machine.manager > 0 && self.security.token(&machine.token).is_ok_and(is_valid)
     }
 
-    fn has_manager(&self, number: u64) -> bool {
+    pub(crate) fn has_manager(&self, number: u64) -> bool {
         self.managers.values().any(|manager| manager.number == number)
     }
 

@@ -19,6 +19,9 @@ quoin join
 # The same in a script
 quoin join --token-file join.token
 
+# On a third machine without disks, beside two servers
+quoin join --witness
+
 # Format an empty device, and store copies on it
 quoin disk add /dev/sdb
 

@@ -146,6 +146,7 @@ fn next_steps(token: &str, managers: u32) -> String {
     format!(
         "\nNext, run `quoin join` on each other machine, and paste this token:\n\n{token}\n\n\
          Keep it secret: it admits {TOKEN_USES} machines within {TOKEN_HOURS} hours.{first}\n\
-         Then run `quoin disk add DEVICE` on each machine with a disk.\n"
+         Then run `quoin disk add DEVICE` on each machine with a disk.\n\
+         If only two machines have disks, run `quoin join --witness` on the third.\n"
     )
 }

@@ -10,6 +10,7 @@ use crate::cli::Output;
 use crate::failure::Failure;
 use crate::options::membership::{is_token, not_a_file};
 use clap::Args;
+use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_identity::{Token, read_file};
 use rustix::termios::{self, LocalModes, OptionalActions};
 use std::io::{self, IsTerminal, Read};
@@ -30,6 +31,9 @@ pub(crate) struct JoinArgs {
     /// Do not run a cluster manager here, even if the token allows one
     #[arg(long)]
     no_manager: bool,
+    /// Only run a cluster manager, as the third machine beside two servers. New volumes then get two copies, of which one may continue alone
+    #[arg(long, conflicts_with_all = ["no_manager", "mover", "zone"])]
+    witness: bool,
     #[command(flatten)]
     steps: StepArgs,
     /// The output format, also for errors
@@ -62,6 +66,9 @@ pub(crate) async fn run(args: JoinArgs) -> Result<(), Failure> {
         roles::add_manager(&host, &record, number, &place.managers).await?;
         place.managers.insert(number, record.manager_address());
     }
+    if record.is_witness {
+        return finish_witness(host, &record, &place);
+    }
     roles::start_gateway(&host, &record, &place.managers).await?;
     roles::update_managers(&host, &place.managers)?;
     let Record { name, address, .. } = &record;
@@ -82,12 +89,29 @@ pub(crate) async fn run(args: JoinArgs) -> Result<(), Failure> {
     host.finish(&text, place.to_json(&record))
 }
 
+fn finish_witness(host: Host, record: &Record, place: &Place) -> Result<(), Failure> {
+    let Record { name, address, .. } = record;
+    let number = place.manager.ok_or_else(|| {
+        Failure::failed("a witness needs a token that admits a cluster manager")
+            .hint(format!("use one from `quoin token create --machine --name {name} --managers 1`"))
+    })?;
+    membership::settle_key(&host)?;
+    roles::update_managers(&host, &place.managers)?;
+    let text = format!(
+        "{name} is a witness: it runs cluster manager {number}, at {address}, and stores no data.\n\
+         With disks on two servers, new volumes get two copies.\n{RISK_OF_ONE_ALONE}\n{}",
+        roles::warn_of_few(place.managers.len())
+    );
+    host.finish(&text, place.to_json(record))
+}
+
 /// Uses a token if the machine needs one or is given one.
 async fn enter(host: &Host, args: &JoinArgs) -> Result<(Record, Place), Failure> {
     let known = Record::of_member()?;
     let mut standing = Standing::Outside;
     if let Some(record) = &known {
         record.check_same(&args.machine)?;
+        check_same_kind(record, args)?;
         standing = membership::standing(host, record).await?;
     }
     let token = match (&args.token_file, standing) {
@@ -105,7 +129,10 @@ async fn enter(host: &Host, args: &JoinArgs) -> Result<(Record, Place), Failure>
         terms.ok_or_else(|| Failure::bad_usage("this token is not for a whole machine").hint(TOKEN_HINT))?;
     let record = match known {
         Some(record) => check_cluster(&record, &token).map(|()| record)?,
-        None => Record::new(&args.machine, Some(terms.name.as_str()).filter(|name| !name.is_empty()))?,
+        None => {
+            let name = Some(terms.name.as_str()).filter(|name| !name.is_empty());
+            Record { is_witness: args.witness, ..Record::new(&args.machine, name)? }
+        }
     };
     let may_manage = terms.managers > 0 && !args.no_manager;
     let manager = if may_manage { ", and as a manager if the token still allows one" } else { "" };
@@ -117,6 +144,15 @@ async fn enter(host: &Host, args: &JoinArgs) -> Result<(Record, Place), Failure>
         return Ok((record, Place { manager: may_manage.then_some(managers.len() as u64 + 1), managers }));
     }
     Place::ask(host, &record).await.map(|place| (record, place))
+}
+
+fn check_same_kind(record: &Record, args: &JoinArgs) -> Result<(), Failure> {
+    let message = match record.is_witness {
+        true if args.machine.mover => "this machine is a witness, and runs no mover",
+        false if args.witness => "this machine has joined without --witness",
+        _ => return Ok(()),
+    };
+    Err(Failure::bad_usage(message).hint("to change that, start over after `quoin leave`"))
 }
 
 fn check_cluster(record: &Record, token: &Token) -> Result<(), Failure> {

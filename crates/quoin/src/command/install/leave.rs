@@ -14,8 +14,8 @@ use crate::failure::Failure;
 use crate::view::words;
 use clap::Args;
 use quoin_api::v1::{
-    DrainMachineRequest, Gateway, ListGatewaysRequest, MachineRoles, Node, NodeHealth, NodeMode,
-    RemoveMachineRequest, RemoveManagerRequest,
+    DrainMachineRequest, Gateway, GetStatusRequest, ListGatewaysRequest, MachineRoles, Node, NodeHealth,
+    NodeMode, RemoveMachineRequest, RemoveManagerRequest,
 };
 use quoin_attach::device::Places;
 use quoin_rpc::Refusal;
@@ -122,7 +122,10 @@ async fn remove_other(args: &LeaveArgs, name: &str) -> Result<(), Failure> {
     let client = Client::new(&args.client)?;
     let found = membership::describe(&host, &client, name).await??;
     let runs = |node: &Node| matches!(node.health(), NodeHealth::Online | NodeHealth::Faulty);
-    if found.nodes.iter().any(runs) || online_gateway(&client, name).await?.is_some() {
+    if found.nodes.iter().any(runs)
+        || is_running_witness(&client, &found).await?
+        || online_gateway(&client, name).await?.is_some()
+    {
         return Err(Failure::failed(format!("{name} is running")).hint("run `quoin leave` there"));
     }
     let manager = manager_of(&found);
@@ -133,6 +136,13 @@ async fn remove_other(args: &LeaveArgs, name: &str) -> Result<(), Failure> {
         &format!("{name} no longer belongs to the cluster.\n{notes}"),
         json!({ "machine": name, "archive": null }),
     )
+}
+
+/// Only its manager tells whether a witness runs.
+async fn is_running_witness(client: &Client, found: &MachineRoles) -> Result<bool, Failure> {
+    let Some(witness) = found.machine.as_ref().filter(|machine| machine.witness) else { return Ok(false) };
+    let status = client.ask(Cluster::get_status, GetStatusRequest { brief: true }).await?;
+    Ok(status.managers.iter().any(|manager| manager.id == witness.manager && manager.reachable))
 }
 
 /// The number of a machine's manager, if that is a member.
@@ -165,14 +175,20 @@ async fn move_copies(
     }
     check_other_machines(client, name, &found.nodes).await?;
     let mut notes = manager.map_or("", |_| roles::warn_of_few(found.managers.len() - 1)).to_owned();
+    if machine.witness && found.managers.len() <= 3 {
+        notes += "Without a witness, volumes with two copies stop when either server does.\n";
+    }
     if !machine.manager_address.is_empty() {
         notes += "The CA's key was on the machine's system disk. If somebody else may get that disk, replace the CA.\n";
     }
     let copies = words::count(found.nodes.iter().map(|node| node.replicas as usize).sum(), "copy", "copies");
-    args.confirm(
-        name,
-        &format!("{name} has {copies} to move to other machines. Its disks must be erased before they are added again.\n{notes}"),
-    )?;
+    let disks = match found.nodes.is_empty() {
+        true => format!("{name} stores no data."),
+        false => format!(
+            "{name} has {copies} to move to other machines. Its disks must be erased before they are added again."
+        ),
+    };
+    args.confirm(name, &format!("{disks}\n{notes}"))?;
     if !found.nodes.is_empty() && host.step(format!("drain the storage nodes of {name} ({copies})")) {
         let request = DrainMachineRequest { name: name.clone() };
         for node in host.ask(client, Cluster::drain_machine, request).await??.nodes {

@@ -122,6 +122,7 @@ pub(super) async fn enroll(
         role: Role::Gateway.to_string(),
         name: record.name.clone(),
         as_machine: true,
+        as_witness: record.is_witness,
         manager_address: if may_manage { record.manager_address() } else { String::new() },
         ..Default::default()
     };

@@ -24,6 +24,9 @@ pub(super) struct Record {
     pub(super) stage: Stage,
     /// Whether it has run `quoin init`.
     pub(super) is_founder: bool,
+    /// Whether it only runs a manager.
+    #[serde(default)]
+    pub(super) is_witness: bool,
     /// The id of the token that `quoin init` has printed last.
     pub(super) token_id: Option<String>,
     pub(super) disks: Vec<Disk>,

@@ -24,6 +24,12 @@ pub(super) struct Place {
 impl Place {
     pub(super) async fn ask(host: &Host, record: &Record) -> Result<Self, Failure> {
         let roles = membership::describe(host, &membership::as_machine(host)?, &record.name).await??;
+        // An interrupted command may have joined before it wrote the record.
+        if roles.machine.as_ref().is_some_and(|machine| machine.witness != record.is_witness) {
+            let how = if record.is_witness { "without" } else { "with" };
+            return Err(Failure::failed(format!("this machine has joined {how} --witness"))
+                .hint("start over after `quoin leave`"));
+        }
         let manager = roles.machine.map(|machine| machine.manager).filter(|number| *number > 0);
         Ok(Self { manager, managers: roles.managers })
     }
@@ -33,6 +39,7 @@ impl Place {
             "machine": record.name,
             "address": record.address,
             "manager": self.manager,
+            "witness": record.is_witness,
             "managers": self.managers.values().collect::<Vec<_>>(),
         })
     }

@@ -12,6 +12,7 @@ use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::Args;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
+use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_types::limits::REPLICAS_MAX;
 use quoin_types::{Durability, KeyName};
 use std::time::Duration;
@@ -45,7 +46,7 @@ pub(crate) struct CreateArgs {
 /// The settings of a new volume.
 #[derive(Debug, Args)]
 pub(crate) struct SettingFlags {
-    /// How many copies to keep, each on a different storage node [default: 3]
+    /// How many copies to keep, each on a different storage node [default: 3; on two servers with a witness, 2 with --min-copies 1]
     #[arg(long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
     copies: Option<u32>,
     /// The fewest copies it needs to stay available; 1 lets a volume with two copies survive the loss of one [default: a majority]
@@ -133,7 +134,10 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     let filling = if volume.fill.is_some() { "; it is being flattened in the background" } else { "" };
     let encrypted =
         volume.key().map(|key| format!(", encrypted with key {}", key.name())).unwrap_or_default();
-    let text = format!("created {}{from}: {size}, {copies}{encrypted}{filling}\n", volume.name);
+    let mut text = format!("created {}{from}: {size}, {copies}{encrypted}{filling}\n", volume.name);
+    if args.settings.min_copies.is_none() && volume.min_replicas == 1 {
+        text.extend([RISK_OF_ONE_ALONE, "\n"]);
+    }
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 

@@ -26,8 +26,12 @@ struct World {
 
 impl World {
     fn start(layout: Layout, seed: u64) -> RefCell<Self> {
+        Self::around(start(layout), seed)
+    }
+
+    fn around(fleet: Fleet, seed: u64) -> RefCell<Self> {
         let random = Random::split(seed, 0);
-        RefCell::new(Self { fleet: start(layout), random, faults: Vec::new(), killed: BTreeSet::new() })
+        RefCell::new(Self { fleet, random, faults: Vec::new(), killed: BTreeSet::new() })
     }
 
     /// Plans a node's fault, which takes a while to begin.
@@ -261,6 +265,16 @@ fn two_drills_and_a_rolling_restart_take_no_majority_and_raise_no_alarm() {
             assert!(outcome.verdict() == Verdict::Passed && noticed >= 4, "seed {seed}: {outcome:#?}");
         }
     }
+}
+
+#[test]
+fn two_servers_and_a_witness_pass() {
+    let mut fleet = witness::two_servers();
+    witness::join_third(&mut fleet, true);
+    let world = World::around(fleet, 0);
+    let outcome = drill_until(site(&world, "drill"), with(&[Kind::Kill, Kind::Freeze]), |_| false);
+    let noticed = outcome.steps.iter().filter(|step| step.is_noticed).count();
+    assert!(outcome.verdict() == Verdict::Passed && noticed == 4, "{outcome:#?}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 /// An answer, or the code of the refusal.
 type Coded<T> = Result<T, &'static str>;
 
-fn terms(name: &str, uses: u32, managers: u32) -> v1::CreateTokenRequest {
+pub(crate) fn terms(name: &str, uses: u32, managers: u32) -> v1::CreateTokenRequest {
     v1::CreateTokenRequest {
         hash: Vec::new(),
         roles: vec!["gateway".to_owned(), "storage-node".to_owned()],
@@ -22,12 +22,12 @@ fn terms(name: &str, uses: u32, managers: u32) -> v1::CreateTokenRequest {
     }
 }
 
-fn token(fleet: &mut Fleet, secret: u8, terms: v1::CreateTokenRequest) -> v1::JoinToken {
+pub(crate) fn token(fleet: &mut Fleet, secret: u8, terms: v1::CreateTokenRequest) -> v1::JoinToken {
     let request = v1::CreateTokenRequest { hash: Sha256::digest([secret; 32]).to_vec(), ..terms };
     fleet.call_as(&known(OWNER), request).unwrap().token.unwrap()
 }
 
-fn asking(secret: u8, name: &str, key: u8) -> v1::JoinRequest {
+pub(crate) fn asking(secret: u8, name: &str, key: u8) -> v1::JoinRequest {
     v1::JoinRequest {
         secret: vec![secret; 32],
         role: "gateway".to_owned(),
@@ -39,7 +39,7 @@ fn asking(secret: u8, name: &str, key: u8) -> v1::JoinRequest {
     }
 }
 
-fn join(fleet: &mut Fleet, request: v1::JoinRequest) -> Coded<Caller> {
+pub(crate) fn join(fleet: &mut Fleet, request: v1::JoinRequest) -> Coded<Caller> {
     let v1::Issued { principal, serial, public_key, .. } =
         fleet.call(request).map_err(|refused| refused.code)?;
     Ok(Caller::Known(Certified { principal: principal.parse().unwrap(), serial, public_key }))
@@ -50,7 +50,7 @@ fn fetch(fleet: &mut Fleet, caller: &Caller, machine: &str) -> Coded<()> {
     fleet.call_as(caller, request).map(drop).map_err(|refused| refused.code)
 }
 
-fn admit(fleet: &mut Fleet, caller: &Caller, machine: &str, principal: &str) -> Coded<()> {
+pub(crate) fn admit(fleet: &mut Fleet, caller: &Caller, machine: &str, principal: &str) -> Coded<()> {
     let request = v1::AdmitRoleRequest {
         machine: machine.to_owned(),
         principal: principal.to_owned(),

@@ -22,8 +22,14 @@ fn with_authority() -> Fleet {
 /// The same with any number of CAs.
 pub(crate) fn with_authorities(count: u8) -> Fleet {
     // A watch sends only the volume that gets a snapshot, so it differs from a fresh one in the others' `snapshots_to`.
-    let mut fleet =
-        start(Layout { nodes: 3, gateways: 2, volumes: 2, attached: 2, checks_watches: false, ..USUAL });
+    secure(
+        start(Layout { nodes: 3, gateways: 2, volumes: 2, attached: 2, checks_watches: false, ..USUAL }),
+        count,
+    )
+}
+
+/// Restarts the managers with so many CAs.
+pub(crate) fn secure(mut fleet: Fleet, count: u8) -> Fleet {
     fleet.managers.network.authorities = (1..=count).map(authority).collect();
     (0..3).for_each(|index| fleet.managers.restart(index));
     fleet.until(MINUTE, |fleet| fleet.state().security().has_authority());

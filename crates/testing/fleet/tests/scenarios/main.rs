@@ -55,6 +55,7 @@ mod standbys;
 mod status;
 mod usage;
 mod useless;
+mod witness;
 mod world;
 
 use quoin_api::v1;

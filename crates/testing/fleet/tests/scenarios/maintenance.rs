@@ -37,6 +37,24 @@ fn one_machine_at_a_time_is_granted_maintenance() {
 }
 
 #[test]
+fn a_machine_with_only_a_manager_takes_its_turn() {
+    let mut fleet = crate::witness::two_servers();
+    let witness = |for_ms| v1::AnnounceMaintenanceRequest {
+        name: "machine-3".to_owned(),
+        for_ms,
+        ..Default::default()
+    };
+    fleet.call(witness(300_000)).unwrap();
+    let stored = quoin_cluster::State::decode(&fleet.state().encode()).unwrap();
+    let manager = quoin_cluster::Process::Manager(quoin_fleet::network::address(3));
+    assert!(stored.maintenance_until(&manager) > quoin_cluster::ClusterTime::ZERO);
+    assert_refused(&mut fleet, 1, "manager 3 is in maintenance");
+    fleet.call(witness(0)).unwrap();
+    announce(&mut fleet, 1).unwrap();
+    assert!(fleet.call(witness(300_000)).unwrap_err().message.contains("manager 1 is in maintenance"));
+}
+
+#[test]
 fn of_requests_that_arrive_together_one_is_granted() {
     let mut fleet = start(THREE);
     for node in 1..=3 {

@@ -39,7 +39,11 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
         visible_snapshot(cx.state, Some(from)).map(|(volume, snapshot)| (volume, Some(snapshot)))?
     };
     let size_bytes = snapshot.map_or(volume.size_bytes, |snapshot| snapshot.size_bytes);
+    let keeps_minimum = wanted.replicas == 0 && wanted.min_replicas == 0 && cx.state.is_pair_with_witness();
     let mut wanted = with_defaults(wanted, volume, size_bytes);
+    if keeps_minimum {
+        wanted.min_replicas = volume.settings.min_replicas.unwrap_or(0);
+    }
     let source_key = volume.settings.wrapped_key.as_ref();
     if request.may_share_data_key && source_key.is_some_and(|key| key.name().as_str() == wanted.encrypt) {
         wanted.encrypt.clear();

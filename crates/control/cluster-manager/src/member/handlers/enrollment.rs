@@ -22,6 +22,7 @@ pub(super) fn join(request: &v1::JoinRequest, cx: &mut Context<'_>) -> Next<v1::
         public_key: request.public_key.clone().into(),
         token: Sha256::digest(&request.secret).to_vec().into(),
         manager_address: request.manager_address.clone(),
+        witness: request.as_witness,
     };
     let plan = |cx: &mut Context<'_>| {
         cx.state.security().token(&command.token)?;
@@ -56,6 +57,7 @@ fn roles(name: &str, view: View<'_>) -> Result<v1::MachineRoles, Refused> {
         machine: Some(v1::JoinedMachine { token: Vec::new(), ..machine.clone() }),
         nodes: view.state.nodes_of(machine).map(|node| view.single_node(node)).collect(),
         managers: managers.map(|manager| (manager.number, manager.address.clone())).collect(),
+        has_witness: view.state.has_witness(),
     })
 }
 

@@ -18,7 +18,8 @@ use quoin_cluster::commands::{
     RetainUnused, RetainVolume, changed_limits, check_unpublished,
 };
 use quoin_cluster::{
-    Candidate, Command, Feature, Format, HasSettings, Outcome, Volume, VolumeSettings, VolumeStage, rules,
+    Candidate, Command, Feature, Format, HasSettings, Outcome, Refusal, State, Volume, VolumeSettings,
+    VolumeStage, rules,
 };
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use quoin_types::{IoLimits, VolumeId};
@@ -26,6 +27,8 @@ use std::time::Duration;
 
 /// How much of a request's time is reserved for placing the replicas and answering.
 const TIME_TO_PLACE: Duration = Duration::from_millis(1000);
+const TWO_MACHINES_HINT: &str = "add a disk on a third machine, or use `--copies 2 --min-copies 1`: with a third \
+    manager (`quoin join --witness`), either copy can then continue alone, but what it writes alone exists only once";
 
 pub(crate) fn replicas_or_default(replicas: u32) -> u32 {
     if replicas == 0 { rules::REPLICAS_DEFAULT } else { replicas }
@@ -60,8 +63,15 @@ pub(crate) fn capacity(request: &v1::GetCapacityRequest, cx: &Context<'_>) -> Ne
 }
 
 pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
+    let request = &with_copies(request, cx.state);
     let settings = settings_of(request)?;
     match cx.trigger.clone() {
+        Trigger::Applied(Err(refusal @ Refusal::TooFewNodes { replicas: 3, .. }))
+            if cx.state.storage_machines().len() == 2 =>
+        {
+            let refused = excluded::explain(&cx.view(), refusal, &settings.placement);
+            Err(Refused { hint: TWO_MACHINES_HINT.to_owned(), ..refused })
+        }
         Trigger::Applied(Err(refusal)) => Err(excluded::explain(&cx.view(), refusal, &settings.placement)),
         Trigger::Applied(Ok(outcome)) => until_created(volume_of(outcome)?, cx),
         Trigger::Recheck(Until::Created(id)) => until_created(id, cx),
@@ -70,6 +80,16 @@ pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &mut Context<'_>) ->
             Ok(plan_creation(request, None, cx)?.map_or(Step::Wait(Until::Decidable), Step::propose))
         }
     }
+}
+
+/// Two servers and a witness have their own default for a request that leaves the number of copies open.
+fn with_copies(request: &v1::CreateVolumeRequest, state: &State) -> v1::CreateVolumeRequest {
+    let mut request = request.clone();
+    if request.replicas == 0 && state.is_pair_with_witness() {
+        request.replicas = 2;
+        request.min_replicas = request.min_replicas.max(1);
+    }
+    request
 }
 
 pub(super) fn settings_of(request: &v1::CreateVolumeRequest) -> Result<VolumeSettings, Refused> {

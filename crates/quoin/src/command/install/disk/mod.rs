@@ -52,6 +52,10 @@ pub(crate) struct AddArgs {
 pub(crate) async fn add(args: AddArgs, output: Output) -> Result<(), Failure> {
     let host = Host::open(&args.steps, output)?;
     let mut record = Record::of_member()?.ok_or_else(membership::not_joined)?;
+    if record.is_witness {
+        return Err(Failure::failed("this machine is a witness, and stores no data")
+            .hint("run `quoin leave`, and join again without --witness"));
+    }
     let source = Source::inspect(&args.path)?;
     let client = membership::as_machine(&host)?;
     let found = membership::describe(&host, &client, &record.name).await??;
@@ -90,8 +94,8 @@ pub(crate) async fn add(args: AddArgs, output: Output) -> Result<(), Failure> {
     note(&host, &mut record, &disk)?;
     let all = host.until(async || lookup::all(&client).await).await?;
     let directory = service.data_dir().display().to_string();
-    let text =
-        format!("Storage node {name} runs on {}, at port {}.\n{}", source.path, disk.port, next_step(&all));
+    let next = next_step(&all, found.has_witness);
+    let text = format!("Storage node {name} runs on {}, at port {}.\n{next}", source.path, disk.port);
     host.finish(&text, json!({ "node": name, "directory": directory, "address": format!("{}:{}", record.address, disk.port) }))
 }
 
@@ -139,10 +143,11 @@ fn make_filesystem(host: &Host, source: &Source, disk: &Disk) -> Result<(), Fail
     Ok(())
 }
 
-fn next_step(nodes: &[Node]) -> String {
+fn next_step(nodes: &[Node], has_witness: bool) -> String {
     let online = nodes.iter().filter(|node| node.health() == NodeHealth::Online);
     match online.map(|node| &node.machine).collect::<BTreeSet<_>>().len() {
-        count @ 0..3 => format!(
+        0..2 if has_witness => "Next, add a disk on the other server.\n".to_owned(),
+        count @ 0..3 if !has_witness => format!(
             "Next, add a disk on {}, so that volumes can have three copies.\n",
             words::count(3 - count, "more machine", "more machines")
         ),
