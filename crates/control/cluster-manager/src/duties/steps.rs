@@ -7,7 +7,7 @@ use super::stewards::{Slots, Stewards};
 use super::{Duty, outdated, sources};
 use crate::live::AttachmentReport;
 use crate::view::View;
-use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence};
+use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence, FinishSharedFence};
 use quoin_cluster::majority::Tally;
 use quoin_cluster::{
     Attachment, ChangeStage, Command, Feature, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
@@ -42,7 +42,7 @@ impl Duty for Steps {
                 break;
             }
             let shrinks = self.pairs.shrink(view, volume);
-            match next_step(view, volume) {
+            match end_shared_fence(view, volume).or_else(|| next_step(view, volume)) {
                 Some(step) => steps.push(step),
                 None if shrinks.is_empty() => steps.extend(self.stewards.next_step(view, volume, &mut slots)),
                 None => steps.extend(shrinks),
@@ -86,6 +86,13 @@ fn stage(segment: &Segment) -> Option<ChangeStage> {
 fn end_fence(volume: &Volume, steward: &Attachment, report: &AttachmentReport) -> Option<Command> {
     let is_done = volume.access.fencing().is_some() && report.exclusive;
     is_done.then_some(FinishFence { volume: volume.id, epoch: steward.epoch }.into())
+}
+
+/// Rule T7. Earlier attachments stay shut out, so the report counts even if its gateway has fallen silent since.
+fn end_shared_fence(view: View<'_>, volume: &Volume) -> Option<Command> {
+    let gateway = volume.access.fencing().filter(|_| volume.settings.shared)?.clone();
+    let report = view.live.attachment_report(volume).filter(|report| report.exclusive)?;
+    Some(FinishSharedFence { volume: volume.id, gateway, epoch: report.epoch }.into())
 }
 
 fn commit_snapshot(
