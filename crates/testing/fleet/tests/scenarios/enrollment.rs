@@ -174,6 +174,17 @@ fn no_key_is_handed_out_while_the_ca_is_being_replaced() {
 }
 
 #[test]
+fn a_new_ca_does_not_wait_for_the_gateway_that_a_witness_never_runs() {
+    let mut fleet = with_authorities(2);
+    token(&mut fleet, 1, terms("", 2, 2));
+    join(&mut fleet, asking(1, "server", 10)).unwrap();
+    join(&mut fleet, v1::JoinRequest { as_witness: true, ..asking(1, "witness", 11) }).unwrap();
+    let mut step = || fleet.call_as(&known(OWNER), v1::RotateAuthorityRequest::default()).unwrap();
+    step();
+    assert_eq!(step().awaited, ["gateway/server"]);
+}
+
+#[test]
 fn a_machine_cannot_take_back_a_name_that_an_admin_has_given_to_another() {
     let mut fleet = with_authorities(1);
     token(&mut fleet, 1, terms("", 1, 0));

@@ -40,7 +40,6 @@ fn beside_a_witness_one_of_two_copies_may_go_on_alone() {
     assert_eq!(created(&mut fleet, "strict", 2).unwrap(), (2, None));
 
     assert!(admit(&mut fleet, &witness, "machine-3", "storage-node/machine-3-sdb").is_err());
-    assert!(fleet.state().security().behind_rotation().all(|one| one.principal != "gateway/machine-3"));
     let without_manager = v1::JoinRequest { as_witness: true, ..asking(1, "late", 11) };
     assert!(join(&mut fleet, without_manager).is_err());
 }
