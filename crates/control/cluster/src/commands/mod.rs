@@ -101,7 +101,7 @@ macro_rules! commands {
     (
         $($name:ident($this:pat) = $stored:ident, $needs:expr;)*
         ---
-        $($amending:ident = $amendment:ident, $amendment_needs:expr;)*
+        $($amending:ident $(($that:pat))? = $amendment:ident, $amendment_needs:expr;)*
     ) => {
         /// A change of the state.
         #[derive(Clone, PartialEq, Eq, Debug)]
@@ -128,7 +128,7 @@ macro_rules! commands {
             pub fn needs(&self) -> Format {
                 match self {
                     $(Self::$name($this) => $needs,)*
-                    $(Self::$amending(_) => $amendment_needs,)*
+                    $(Self::$amending($($that,)? ..) => $amendment_needs,)*
                 }
             }
 
@@ -182,6 +182,7 @@ commands! {
     SetNodeMode(_) = SetNodeMode, V5;
     LabelNode(_) = LabelNode, V5;
     AnnounceMaintenance(_) = AnnounceMaintenance, V5;
+    AnnounceManagerMaintenance(_) = AnnounceManagerMaintenance, V7;
 
     CreateVolume(command) = CreateVolume, command.needs();
     ResizeVolume(command) = ResizeVolume, command.needs();
@@ -259,7 +260,7 @@ commands! {
     RecordMember(_) = RecordMember, V7;
     Revoke(_) = Revoke, V6;
     ---
-    ModifyVolume = Modify, V5;
+    ModifyVolume(command) = Modify, if command.sets_min_replicas { V7 } else { V5 };
     LimitVolume = Limit, V6;
     Rewrap = Rewrap, V6;
     DeleteUnused = DeleteUnused, V5;

@@ -56,6 +56,7 @@ mod status;
 mod turns;
 mod usage;
 mod useless;
+mod witness;
 mod world;
 
 use quoin_api::v1;

@@ -7,6 +7,7 @@ use quoin_api::v1::{
 use quoin_cluster::Labels;
 use quoin_cluster::policy::Policy;
 use quoin_csi::VolumeHandle;
+use quoin_csi::v1::VolumeHealth;
 use quoin_kubernetes::Storage;
 use quoin_os::clock;
 use quoin_types::Moment;
@@ -15,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tonic::{Result, Status};
 
-/// All volumes are published to the gateway `a` until they are fenced.
+/// All volumes are published to the gateway `a` until they are fenced, and are shared with `b`.
 #[derive(Default)]
 pub(crate) struct Managers {
     /// While there are none, the managers are down.
@@ -35,6 +36,7 @@ pub(crate) struct Managers {
     pub(crate) label_reads: Cell<u64>,
     /// The volumes that cannot grow to any size.
     pub(crate) room_bytes: RefCell<BTreeMap<u64, u64>>,
+    pub(crate) health: RefCell<Vec<VolumeHealth>>,
     pub(crate) retained: RefCell<Vec<Volume>>,
     pub(crate) retained_reads: Cell<u64>,
     /// The deleted snapshots, as `VOLUME@NAME`.
@@ -66,7 +68,7 @@ impl Storage for Managers {
     }
 
     async fn fence(&self, request: FenceRequest) -> Result<FenceReply> {
-        assert_eq!(request.gateway, "a");
+        assert!(request.gateway == "a" && !request.all, "{request:?}");
         if self.returns_in_time.take() {
             self.hear("a", 0, false);
         }
@@ -78,9 +80,15 @@ impl Storage for Managers {
         Ok(FenceReply { done, detail: "no majority".to_owned() })
     }
 
-    async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>> {
+    async fn publications(&self, volume: VolumeHandle) -> Result<Vec<Publication>> {
         let withdrawn = self.withdrawn.borrow().contains(&volume.volume.0);
-        Ok(Some(Publication { gateway: "a".to_owned(), opened: true, withdrawn, read_only: false }))
+        let to = |gateway: &str, withdrawn| Publication {
+            gateway: gateway.to_owned(),
+            opened: true,
+            withdrawn,
+            ..Default::default()
+        };
+        Ok(vec![to("b", false), to("a", withdrawn)])
     }
 
     async fn policies(&self) -> Result<Vec<String>> {
@@ -121,6 +129,10 @@ impl Storage for Managers {
     async fn room_to_grow(&self, volume: VolumeHandle) -> Result<Capacity> {
         let bytes = self.room_bytes.borrow().get(&volume.volume.0).copied().unwrap_or(u64::MAX);
         Ok(Capacity { bytes, full: false, limit: "a quota allows no more".to_owned() })
+    }
+
+    async fn health(&self) -> Result<Vec<VolumeHealth>> {
+        Ok(self.health.borrow().clone())
     }
 
     async fn retained_volumes(&self) -> Result<Vec<Volume>> {
