@@ -1,6 +1,8 @@
 //! Volumes as disks: `quoin attach` and `quoin mount` in a guest whose kernel has an NBD client, with the cluster on
 //! this machine.
 
+mod published;
+
 use crate::PATIENCE;
 use quoin_e2e::guest::{Guest, HOST, RECENT, access};
 use quoin_e2e::manual::help_examples;

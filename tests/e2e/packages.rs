@@ -36,9 +36,11 @@ fn a_cluster_runs_from_the_tarball_that_is_installed_by_the_manual() {
         "share/doc/quoin/README.md",
         "share/doc/quoin/deploy/config/mover.toml",
         "share/doc/quoin/deploy/config/nbd-access.toml",
+        "lib/systemd/system/quoin-attach-daemon.service",
         "lib/systemd/system/quoin-console.service",
         "lib/systemd/system/quoin-gateway.service",
         "lib/systemd/system/quoin-mover.service",
+        "lib/udev/rules.d/58-quoin.rules",
     ] {
         assert!(unpacked.join(file).is_file(), "{file}");
     }

@@ -121,6 +121,8 @@ fn volumes_are_unmounted_before_any_role_of_their_machine_stops() {
             "{unit}"
         );
     }
+    let daemon = "quoin-attach-daemon.service";
+    assert!(has(daemon, "After", GATEWAY) && has(daemon, "Before", "remote-fs-pre.target"));
     assert!(has("quoin-attach@.service", "After", GATEWAY));
     assert!(has(NODE, "Before", GATEWAY) && has(MANAGER, "Before", GATEWAY) && has(NODE, "After", MANAGER));
 }

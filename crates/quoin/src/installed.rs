@@ -29,6 +29,7 @@ pub(crate) fn dir() -> PathBuf {
 /// The options that matter here. A mistake in another one must not keep a command from working.
 #[derive(Deserialize)]
 struct Known {
+    name: Option<Text>,
     managers: Option<Text>,
     peers: Option<Text>,
     listen: Option<Text>,
@@ -147,6 +148,11 @@ pub(crate) fn identities(dir: &Path, managers: &[String]) -> impl Iterator<Item 
         };
         (files[0].exists() && have_one_in_common(&managers_in(&path).ok()?, managers)).then_some(files)
     })
+}
+
+/// The name of the gateway of `dir`, if its file can be read and has one.
+pub(crate) fn gateway_name(dir: &Path) -> Option<String> {
+    Some(file::read::<Known>(&dir.join("gateway.toml")).ok()?.name?.0)
 }
 
 /// Where the gateway of `dir` finds keys; nowhere if its file cannot be read.

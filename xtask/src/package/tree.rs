@@ -39,6 +39,7 @@ pub(crate) fn write(prefix: &Path, program: &Path, zsh: &str) -> Result<(), Stri
         fs::write(dir.join(name), script).map_err(|error| format!("{}: {error}", dir.display()))?;
     }
     copy(&sources.join("deploy/systemd"), &prefix.join("lib/systemd/system"), 0o644)?;
+    copy(&sources.join("deploy/udev"), &prefix.join("lib/udev/rules.d"), 0o644)?;
     DOCUMENTS
         .iter()
         .try_for_each(|name| copy(&sources.join(name), &share.join("doc/quoin").join(name), 0o644))

@@ -174,6 +174,8 @@ pub struct Places {
     pub mounts: PathBuf,
     /// The directory of the locks.
     pub run: PathBuf,
+    /// `/dev/quoin`.
+    pub links: PathBuf,
 }
 
 impl Default for Places {
@@ -182,6 +184,7 @@ impl Default for Places {
             sys_block: "/sys/block".into(),
             mounts: "/proc/self/mountinfo".into(),
             run: lock::DIRECTORY.into(),
+            links: "/dev/quoin".into(),
         }
     }
 }
@@ -230,7 +233,24 @@ impl Places {
         Some(fs::read_to_string(self.directory(device).join("dev")).ok()?.trim().to_owned())
     }
 
-    fn directory(&self, device: Device) -> PathBuf {
+    /// The process that serves a volume, or is about to.
+    pub fn server(&self, volume: &str) -> Option<u32> {
+        lock::holder(&self.run, volume)
+    }
+
+    /// Whether any program has attached something as this device.
+    pub(crate) fn is_connected(&self, device: Device) -> bool {
+        ["pid", "backend"].iter().any(|file| self.directory(device).join(file).exists())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn below(root: &Path) -> Self {
+        let [sys_block, mounts, run, links] =
+            ["block", "mountinfo", "run", "links"].map(|name| root.join(name));
+        Self { sys_block, mounts, run, links }
+    }
+
+    pub(crate) fn directory(&self, device: Device) -> PathBuf {
         self.sys_block.join(format!("nbd{}", device.0))
     }
 
@@ -249,13 +269,13 @@ impl Places {
             read_only: number("ro")? != 0,
             connections: u32::try_from(queues).unwrap_or(u32::MAX),
             mounted_at: mounts.map(|mount| mount.point.clone()).collect(),
-            pid: lock::holder(&self.run, &backend.volume),
+            pid: self.server(&backend.volume),
             backend,
         })
     }
 }
 
-/// The volume that a user named by its name, device or mount point.
+/// The volume that a user named by its name, device, link or mount point.
 ///
 /// # Errors
 ///
@@ -265,6 +285,7 @@ pub fn named(places: &Places, name: &str) -> io::Result<Option<Attached>> {
     let at = Path::new(name);
     Ok(places.attached()?.into_iter().find(|attached| {
         attached.backend.volume == name
+            || places.link(attached).is_some_and(|link| link == at)
             || (name.starts_with("/dev/") && device == Some(attached.device))
             || attached.mounted_at.iter().any(|point| point == at)
     }))
@@ -275,8 +296,7 @@ mod tests {
     use super::*;
 
     fn places(root: &Path) -> Places {
-        let places =
-            Places { sys_block: root.join("block"), mounts: root.join("mountinfo"), run: root.join("run") };
+        let places = Places::below(root);
         let nbd3 = places.sys_block.join("nbd3");
         fs::create_dir_all(nbd3.join("mq/0")).unwrap();
         fs::create_dir_all(nbd3.join("mq/1")).unwrap();
@@ -321,6 +341,26 @@ mod tests {
         for name in ["vol2", "/dev/nbd1", "nbd3", "/mnt"] {
             assert!(named(&places, name).unwrap().is_none(), "{name}");
         }
+    }
+
+    #[test]
+    fn only_a_failure_outlasts_the_process_that_recorded_it() {
+        use crate::state::State::{Failed, Serving, Waiting};
+        let directory = tempfile::tempdir().unwrap();
+        let places = places(directory.path());
+        fs::create_dir(&places.run).unwrap();
+        let disk = places.find("vol1").unwrap().unwrap();
+        let states = |backend: &Backend, state| {
+            crate::state::record(&places, backend, state);
+            [Some(std::process::id()), Some(0), None]
+                .map(|pid| places.state(&Attached { pid, ..disk.clone() }))
+        };
+        assert_eq!(states(&disk.backend, Serving), [Some(Serving), Some(Waiting), None]);
+        assert_eq!(states(&disk.backend, Failed), [Some(Failed), Some(Waiting), Some(Failed)]);
+        assert_eq!(
+            states(&Backend { gateway: "earlier:1".into(), ..disk.backend.clone() }, Failed),
+            [None; 3]
+        );
     }
 
     #[test]

@@ -86,6 +86,9 @@ pub enum Error {
     /// The device is mounted, or used by LVM, swap or the like.
     #[error("{0} is mounted or otherwise in use")]
     Busy(Device),
+    /// The volume's name does not work as a path.
+    #[error("volume {0} cannot have a link in /dev/quoin")]
+    NoLink(String),
     /// No process serves the device.
     #[error("no process is serving {0}, so its requests are waiting")]
     Unattended(Device),

@@ -13,6 +13,7 @@ use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
 use crate::duplex::Duplex;
 use crate::link::Sockets;
+use crate::names::Names;
 use crate::netlink::Control;
 use crate::netlink::message::Connect;
 use crate::origin::Origin;
@@ -54,6 +55,15 @@ pub(crate) struct Connected {
     pub(crate) connections: Vec<Duplex>,
 }
 
+/// Checks that the kernel has an NBD client.
+///
+/// # Errors
+///
+/// [`Error::NoModule`].
+pub fn check_kernel() -> Result<(), Error> {
+    Control::open().map(drop)
+}
+
 /// Creates a device.
 pub(crate) async fn make(
     control: &mut Control,
@@ -64,8 +74,8 @@ pub(crate) async fn make(
 ) -> Result<Connected, Error> {
     let (gateway, volume) = (options.gateway.clone(), options.volume.clone());
     let backend = Backend { gateway, volume, origin }.to_string();
-    let connect = Connect {
-        index: options.device.map(|device| device.0),
+    let mut connect = Connect {
+        index: None,
         size_bytes: export.size_bytes,
         block_bytes: u64::from(options.block_bytes.max(export.block_bytes_min)),
         timeout_s: options.timeout.as_secs(),
@@ -79,7 +89,10 @@ pub(crate) async fn make(
         let (kernels, connections): (Vec<_>, Vec<_>) =
             pairs.map_err(Error::io("create a socket pair"))?.into_iter().unzip();
         let sockets: Vec<_> = kernels.iter().map(AsFd::as_fd).collect();
-        let device = control.connect(&connect, &sockets)?;
+        let device = Names::lock(places)?.claim(options.device, options.opaque, |device| {
+            connect.index = Some(device.0);
+            control.connect(&connect, &sockets)
+        })?;
         drop(kernels);
         if places.backend(device).as_deref() != Some(&backend) {
             control.disconnect(device)?;
@@ -89,7 +102,7 @@ pub(crate) async fn make(
             return Ok(Connected { device, backend, timeout: options.timeout, connections });
         }
         tracing::info!(%device, attempt, "the kernel does not read all connections; creating the device again");
-        control.disconnect(device)?;
+        disconnect(control, places, device, &backend)?;
         until_gone(device, || places.backend(device).as_deref() != Some(&backend)).await?;
         attempt += 1;
     }
@@ -114,6 +127,17 @@ pub(crate) async fn take_over(
     }
     let timeout = places.timeout(device).unwrap_or(TIMEOUT_DEFAULT);
     Ok(Connected { device, backend, timeout, connections })
+}
+
+/// Removes a device's link and detaches it, unless its number has passed to another volume.
+pub(crate) fn disconnect(
+    control: &mut Control,
+    places: &Places,
+    device: Device,
+    backend: &str,
+) -> Result<(), Error> {
+    let names = Names::lock(places)?;
+    if names.remove(device, backend)? { control.disconnect(device) } else { Ok(()) }
 }
 
 /// Waits for a device to disappear after the kernel was told to detach it.

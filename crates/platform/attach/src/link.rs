@@ -232,6 +232,7 @@ impl Link {
             }
         };
         shared.monitor.connected.fetch_add(1, Ordering::Relaxed);
+        shared.monitor.changed.notify_one();
         let broken = tokio::select! {
             biased;
             () = shared.monitor.fenced.cancelled() => Broken::Fenced,
@@ -242,6 +243,7 @@ impl Link {
             never = shared.note_when_empty(kernel, empty_at) => match never {},
         };
         shared.monitor.connected.fetch_sub(1, Ordering::Relaxed);
+        shared.monitor.changed.notify_one();
         broken
     }
 

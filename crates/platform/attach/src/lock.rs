@@ -29,6 +29,15 @@ pub(crate) fn take(directory: &Path, volume: &str) -> Result<Option<LockedFile>,
     lock().map_err(Error::io(format!("lock {}", path.display())))
 }
 
+/// Takes the lock that keeps commands on one volume apart. `None` if another process has it.
+///
+/// # Errors
+///
+/// Its file cannot be created.
+pub fn lock_for_command(volume: &str) -> Result<Option<LockedFile>, Error> {
+    take(&Path::new(DIRECTORY).join("commands"), volume)
+}
+
 /// The process that holds a volume's lock.
 pub(crate) fn holder(directory: &Path, volume: &str) -> Option<u32> {
     let file = File::open(path(directory, volume)).ok().filter(is_held)?;

@@ -6,13 +6,14 @@ use crate::freeze::{self, Target};
 use crate::kernel::{self, Connected, POLL_INTERVAL, Renewal};
 use crate::link::{LOG_INTERVAL, Link, RETRY, RETRY_MAX, Shared, since_boot};
 use crate::lock;
+use crate::names::{Mark, Names};
 use crate::netlink::Control;
 use crate::origin::Origin;
-use crate::state::Monitor;
+use crate::state::{self, Monitor, State};
 use crate::upstream::Upstream;
 use quoin_disk::LockedFile;
 use quoin_nbd::ConnectionName;
-use quoin_nbd::client::OpenedExport;
+use quoin_nbd::client::{OpenError, OpenedExport};
 use quoin_os::clock;
 use quoin_service::poll;
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,9 @@ pub struct Options {
     pub timeout: Duration,
     /// How long requests wait while no process serves the device, before they fail; whole seconds.
     pub dead_timeout: Duration,
+    /// Whether udev must leave the device's content alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub opaque: bool,
 }
 
 /// How a session ended.
@@ -65,6 +69,8 @@ pub enum Ended {
 /// An attached volume. Requests are served while it [runs](Session::run); when it is dropped, they wait.
 pub struct Session {
     device: Device,
+    /// As the kernel has it.
+    backend: Backend,
     is_new: bool,
     busy_poll: Duration,
     shared: Rc<Shared>,
@@ -130,14 +136,23 @@ impl Session {
         }
         let export = upstreams[0].export;
         let count = upstreams.len();
+        let backend = Backend { gateway: options.gateway.clone(), volume: options.volume.clone(), origin };
+        let known_as = existing.as_ref().map_or(&backend, |existing| &existing.backend).clone();
+        if existing.is_none() {
+            // An earlier device may have had the same identifier.
+            state::record(&places, &known_as, State::Waiting);
+        }
         let connected = match &existing {
             Some(existing) => kernel::take_over(&mut control, &places, existing, count).await?,
             None => kernel::make(&mut control, &places, options, (export, origin), count).await?,
         };
-        let backend = Backend { gateway: options.gateway.clone(), volume: options.volume.clone(), origin };
+        announce(&places, connected.device, &known_as, options.opaque, State::Serving);
         let size_bytes = existing.as_ref().map_or(export.size_bytes, |existing| existing.size_bytes);
         let shared = Shared::new(backend, name, size_bytes, connected.timeout, count);
-        Ok(Self { is_new: existing.is_none(), ..Self::new(control, lock, connected, shared, upstreams) })
+        Ok(Self {
+            is_new: existing.is_none(),
+            ..Self::new(control, lock, known_as, connected, shared, upstreams)
+        })
     }
 
     /// Takes over a device without waiting for its gateway. If the device turns out to have lost its volume, its
@@ -149,12 +164,14 @@ impl Session {
         let connected = kernel::take_over(&mut control, &places, existing, count).await?;
         let shared =
             Shared::new(existing.backend.clone(), name, existing.size_bytes, connected.timeout, count);
-        Ok(Self::new(control, lock, connected, shared, Vec::new()))
+        announce(&places, existing.device, &existing.backend, false, State::Waiting);
+        Ok(Self::new(control, lock, existing.backend.clone(), connected, shared, Vec::new()))
     }
 
     fn new(
         control: Control,
         lock: LockedFile,
+        known_as: Backend,
         connected: Connected,
         shared: Shared,
         upstreams: Vec<Upstream>,
@@ -164,7 +181,16 @@ impl Session {
         let link = |(number, kernel)| (Link::new(shared.clone(), number, kernel), upstreams.next());
         let links = connections.into_iter().enumerate().map(link).collect();
         let sockets = Rc::new(Renewal::new(control, device, backend));
-        Self { device, is_new: false, busy_poll: Duration::ZERO, shared, sockets, links, _lock: lock }
+        Self {
+            device,
+            backend: known_as,
+            is_new: false,
+            busy_poll: Duration::ZERO,
+            shared,
+            sockets,
+            links,
+            _lock: lock,
+        }
     }
 
     /// Lets its thread poll for at most this long before it sleeps.
@@ -203,9 +229,10 @@ impl Session {
     // In a box, so that this crate compiles the code. Otherwise every program that awaits it would.
     pub fn run(self, stop: CancellationToken) -> Pin<Box<dyn Future<Output = Ended>>> {
         let (device, control) = (self.device, self.sockets.control.clone());
+        let backend = self.sockets.backend.clone();
         Box::pin(self.run_until(async move {
             stop.cancelled().await;
-            match detach_if_free(device, control).await {
+            match detach_if_free(device, backend, control).await {
                 Ok(()) => std::future::pending().await,
                 Err(error) => tracing::warn!(%error, "leaving the device to the next session"),
             }
@@ -219,7 +246,7 @@ impl Session {
 
     /// Serves requests until the device is detached, or `leave` returns.
     async fn run_until(self, leave: impl Future<Output = ()>) -> Ended {
-        let Self { device, busy_poll, shared, sockets, links, _lock, .. } = self;
+        let Self { device, backend, busy_poll, shared, sockets, links, _lock, .. } = self;
         protect();
         let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
         for (link, upstream) in links {
@@ -227,6 +254,7 @@ impl Session {
         }
         local.spawn_local(shared.clone().busy_poll(busy_poll));
         local.spawn_local(follow_size(shared.clone(), sockets.clone()));
+        local.spawn_local(state::keep_recording(backend.clone(), shared.monitor.clone()));
         let target = Target { device, backend: sockets.backend.clone() };
         local.spawn_local(freeze::offer(target, shared.gateway.clone(), shared.monitor.fenced.clone()));
         let left = async {
@@ -234,9 +262,37 @@ impl Session {
             drain(&shared).await;
         };
         tokio::select! {
-            _ = local.run_until(tasks.join_all()) => Ended::Detached,
-            () = left => Ended::LeftInUse,
+            _ = local.run_until(tasks.join_all()) => {}
+            () = left => return Ended::LeftInUse,
         }
+        let places = Places::default();
+        // The device remains for as long as a program has it open.
+        state::record(&places, &backend, State::Failed);
+        if let Err(error) = Names::lock(&places).and_then(|names| names.remove(device, &sockets.backend)) {
+            tracing::warn!(%error, "the disk's link may be left");
+        }
+        Ended::Detached
+    }
+}
+
+/// Tells other processes of a device that is served now. It works without its link, too.
+fn announce(places: &Places, device: Device, backend: &Backend, opaque: bool, state: State) {
+    let mark = opaque.then_some(Mark::Opaque);
+    if let Err(error) = Names::lock(places).and_then(|names| names.add(device, backend, mark.as_slice())) {
+        tracing::warn!(%error, "the disk has no link");
+    }
+    state::record(places, backend, state);
+}
+
+/// Whether a disk is known to have lost its volume for good. If no process serves it, this asks its gateway.
+pub async fn has_failed(disk: &Attached) -> bool {
+    let Backend { gateway, volume, origin } = &disk.backend;
+    match Places::default().state(disk) {
+        None if disk.pid.is_none() => matches!(
+            Upstream::open_again(gateway, volume, None::<ConnectionName>, *origin).await,
+            Err(Error::Interrupted(_) | Error::Open { error: OpenError::Unknown(_), .. })
+        ),
+        state => state == Some(State::Failed),
     }
 }
 
@@ -300,9 +356,9 @@ fn connections(options: &Options, existing: Option<&Attached>, export: OpenedExp
 }
 
 /// Detaches a device that nobody uses, while the session still serves it.
-async fn detach_if_free(device: Device, control: Arc<Mutex<Control>>) -> Result<(), Error> {
+async fn detach_if_free(device: Device, backend: String, control: Arc<Mutex<Control>>) -> Result<(), Error> {
     let ended = spawn_blocking(move || {
-        end(device, &mut control.lock().unwrap_or_else(PoisonError::into_inner), false)
+        end(device, &backend, &mut control.lock().unwrap_or_else(PoisonError::into_inner), false)
     });
     ended.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
 }
@@ -317,14 +373,14 @@ async fn drain(shared: &Shared) {
     }
 }
 
-fn end(device: Device, control: &mut Control, force: bool) -> Result<(), Error> {
+fn end(device: Device, backend: &str, control: &mut Control, force: bool) -> Result<(), Error> {
     if !force {
         if !device.is_free().map_err(Error::io(format!("open {device}")))? {
             return Err(Error::Busy(device));
         }
         device.sync().map_err(Error::io(format!("write back the cache of {device}")))?;
     }
-    control.disconnect(device)
+    kernel::disconnect(control, &Places::default(), device, backend)
 }
 
 /// Detaches a device, and waits until it is gone. With `force`, even if it is in use, and then data that is cached but
@@ -338,7 +394,8 @@ pub async fn detach(attached: Attached, force: bool) -> Result<(), Error> {
     if attached.pid.is_none() && !force {
         return Err(Error::Unattended(device));
     }
-    let ended = spawn_blocking(move || end(device, &mut Control::open()?, force));
+    let known_as = backend.clone();
+    let ended = spawn_blocking(move || end(device, &known_as, &mut Control::open()?, force));
     ended.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
     let places = Places::default();
     let is_gone = || {

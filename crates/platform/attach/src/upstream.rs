@@ -59,11 +59,12 @@ impl Upstream {
     pub(crate) async fn open_again(
         address: &str,
         volume: &str,
-        name: ConnectionName,
+        name: impl Into<Option<ConnectionName>>,
         origin: Option<Origin>,
     ) -> Result<Self, Error> {
+        let name = name.into();
         let export = origin.map_or_else(|| volume.to_owned(), |origin| origin.export_for(volume));
-        match (Self::open(address, &export, Some(name)).await, origin) {
+        match (Self::open(address, &export, name).await, origin) {
             // The other gateway has the volume for its own clients, so the device cannot continue even if its own
             // gateway gets the volume back.
             (Err(Error::Open { error: OpenError::Elsewhere { message, attachment }, .. }), Some(origin))

@@ -79,7 +79,7 @@ fn the_common_flags_may_come_before_any_name_of_a_command() {
 
 #[test]
 fn a_common_flag_is_never_ignored() {
-    assert_says("--manager a:1 attach db", "unexpected argument '--manager'");
+    assert_says("--manager a:1 devices", "unexpected argument '--manager'");
     assert_says("--output yaml status", "invalid value 'yaml'");
     assert_says("--manager", "a value is required");
     assert_says("--manager a:1", "requires a subcommand");

@@ -2,7 +2,8 @@
 
 use crate::units::size::Size;
 use crate::view::table;
-use quoin_attach::device;
+use quoin_attach::device::{self, Places};
+use quoin_attach::{Mark, State, Users};
 use serde::Serialize;
 
 /// A volume that is a disk of this machine: the JSON of `attach` and `devices`.
@@ -16,10 +17,15 @@ pub(crate) struct Attached {
     connections: u32,
     mounted_at: Vec<String>,
     pid: Option<u32>,
+    link: Option<String>,
+    state: &'static str,
+    in_use: bool,
+    opaque: bool,
 }
 
-impl From<&device::Attached> for Attached {
-    fn from(attached: &device::Attached) -> Self {
+impl Attached {
+    pub(crate) fn new(attached: &device::Attached, users: &Users) -> Self {
+        let places = Places::default();
         Self {
             device: attached.device.to_string(),
             volume: attached.backend.volume.clone(),
@@ -29,7 +35,22 @@ impl From<&device::Attached> for Attached {
             connections: attached.connections,
             mounted_at: points(attached),
             pid: attached.pid,
+            link: places.link(attached).map(|link| link.display().to_string()),
+            state: state(attached),
+            in_use: users.have(attached),
+            opaque: places.is_marked(attached.device, Mark::Opaque),
         }
+    }
+}
+
+/// What happens to a disk's requests, in one word.
+pub(crate) fn state(attached: &device::Attached) -> &'static str {
+    match Places::default().state(attached) {
+        Some(State::Serving) => "serving",
+        Some(State::Waiting) => "waiting",
+        Some(State::Failed) => "failed",
+        None if attached.pid.is_none() => "unserved",
+        None => "unknown",
     }
 }
 
@@ -46,6 +67,7 @@ pub(crate) fn table(all: &[device::Attached]) -> String {
                 attached.device.to_string(),
                 attached.backend.volume.clone(),
                 Size(attached.size_bytes).to_string(),
+                state(attached).to_owned(),
                 attached.connections.to_string(),
                 attached
                     .pid
@@ -55,7 +77,7 @@ pub(crate) fn table(all: &[device::Attached]) -> String {
             ]
         })
         .collect();
-    let heading = ["DEVICE", "VOLUME", "SIZE", "CONNECTIONS", "SERVED BY", "GATEWAY", "MOUNTED ON"];
+    let heading = ["DEVICE", "VOLUME", "SIZE", "STATE", "CONNECTIONS", "SERVED BY", "GATEWAY", "MOUNTED ON"];
     table::table(&heading, rows, 0, "no volumes are attached to this machine")
 }
 
@@ -84,7 +106,7 @@ mod tests {
             row.starts_with("/dev/nbd1  vol1") && row.contains("nobody") && row.ends_with("/mnt"),
             "{text}"
         );
-        let json = serde_json::to_value(Attached::from(&attached)).unwrap();
+        let json = serde_json::to_value(Attached::new(&attached, &Users::default())).unwrap();
         assert_eq!((&json["device"], &json["pid"]), (&"/dev/nbd1".into(), &serde_json::Value::Null));
         assert!(table(&[]).contains("no volume"));
     }

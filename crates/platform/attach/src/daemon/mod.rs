@@ -43,6 +43,8 @@ pub struct Config {
 enum Request {
     States,
     Attach(Options),
+    // An older daemon must refuse this, and would ignore a mere field.
+    AttachOpaque(Options),
     TakeOver { backend: String },
     Fail { backend: String },
     Detach { backend: String, force: bool },

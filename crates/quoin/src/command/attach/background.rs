@@ -30,6 +30,9 @@ enum Outcome {
 
 /// Starts the process and waits until the disk is attached. Returns the disk.
 pub(crate) async fn start(how: &DiskArgs, volume: &str) -> Result<String, Failure> {
+    if how.require_daemon {
+        return super::daemon::attach(&how.options(volume)?, how.wait).await;
+    }
     // If the daemon refuses, a process of our own finds the same reason, and explains it or waits.
     if let Ok(device) = daemon::attach(&how.options(volume)?).await {
         return Ok(device.to_string());

@@ -1,13 +1,18 @@
 //! `quoin attach-daemon`: serves all disks of this machine, or checks that a daemon does.
 
+use crate::command::wait::{time_limit, wait_until};
 use crate::command::{block_on, run_role};
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::options::RoleArgs;
 use crate::options::attach_daemon::AttachDaemonOptions;
+use crate::units::duration::Period;
 use crate::{roles, view};
 use clap::{ArgMatches, Args};
-use quoin_attach::daemon;
+use quoin_attach::Options;
+use quoin_attach::daemon::{self, Cause, RequestError};
+use quoin_attach::device::Places;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
@@ -27,8 +32,43 @@ pub(crate) fn run(args: AttachDaemonArgs, matches: &ArgMatches) -> Result<(), Fa
 }
 
 async fn check() -> Result<(), Failure> {
+    let count = disks().await?;
+    view::print(&format!("ready; disks: {count}\n")).map(drop)
+}
+
+/// Asks the daemon how many disks it serves.
+pub(super) async fn disks() -> Result<usize, Failure> {
     let answer = tokio::time::timeout(ANSWER_MAX, daemon::states()).await;
     let answer = answer.map_err(|_| Failure::unavailable("the daemon did not answer in time"))?;
-    let disks = answer.map_err(|refusal| Failure::unavailable(refusal.message))?.len();
-    view::print(&format!("ready; disks: {disks}\n")).map(drop)
+    Ok(answer.map_err(refused)?.len())
+}
+
+/// Lets the daemon attach a volume, and returns the disk. `wait` is the flag of that name.
+pub(super) async fn attach(options: &Options, wait: Option<Option<Period>>) -> Result<String, Failure> {
+    let start = Instant::now();
+    let may_pass = |error: &RequestError| match error.cause {
+        Cause::NoDaemon | Cause::Unavailable => true,
+        Cause::InUse => Places::default().server(&options.volume).is_none(),
+        Cause::NotFound | Cause::Other => false,
+    };
+    wait_until(async || match (daemon::attach(options).await, wait) {
+        (Ok(device), _) => Ok(Some(device.to_string())),
+        (Err(error), Some(time)) if may_pass(&error) => match start.elapsed() < time_limit(time) {
+            true => Ok(None),
+            false => Err(Failure { kind: Kind::Unavailable, ..refused(error) }),
+        },
+        (Err(error), _) => Err(refused(error)),
+    })
+    .await
+}
+
+fn refused(RequestError { cause, message }: RequestError) -> Failure {
+    match cause {
+        Cause::NoDaemon => {
+            Failure::unavailable(message).hint("run `systemctl enable --now quoin-attach-daemon`")
+        }
+        Cause::Unavailable => Failure::unavailable(message).hint("`quoin status` shows what is missing"),
+        Cause::NotFound => Failure::not_found(message),
+        Cause::InUse | Cause::Other => Failure::failed(message),
+    }
 }

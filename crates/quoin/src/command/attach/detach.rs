@@ -1,11 +1,24 @@
-//! `quoin detach`: detaches a volume that `quoin attach` has attached.
+//! `quoin detach`: detaches a volume that `quoin attach` has attached, and may then unpublish it.
 
-use super::devices::named;
 use super::error::failure;
+use super::publication::{PublicationArgs, Publisher, WAIT_DEFAULT, exclude_others, keep_trying};
+use super::{GatewayFlag, devices};
 use crate::cli::Output;
-use crate::failure::Failure;
+use crate::command::wait::Deadline;
+use crate::failure::{Failure, Kind};
+use crate::units::duration::Period;
 use crate::view::Report;
 use clap::Args;
+use quoin_attach::device::{Attached, Places};
+use quoin_attach::{Error, State, Users};
+use quoin_service::poll;
+use rustix::process::{Signal, set_parent_process_death_signal};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::process::Command;
+
+/// How long a program that is ending may take to close the disk.
+const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(crate) struct DetachArgs {
@@ -18,14 +31,153 @@ pub(crate) struct DetachArgs {
     /// Detach it even if it is in use; data that has not been written yet is lost
     #[arg(long)]
     force: bool,
+    /// Discard unwritten data if it cannot be written within this time. A disk that is in use is still refused
+    #[arg(long, value_name = "DURATION", conflicts_with = "force")]
+    force_after: Option<Period>,
+    /// Succeed if it is not attached, and remove a disk that has failed
+    #[arg(long)]
+    if_attached: bool,
+    /// Then end the publication to this machine's gateway. It includes --if-attached
+    #[arg(long)]
+    unpublish: bool,
+    /// End the publications to all other gateways, too
+    #[arg(long, requires = "unpublish")]
+    fence_others: bool,
+    /// Give up after this time [default: 60s with --unpublish, otherwise no limit]
+    #[arg(long, value_name = "DURATION")]
+    wait: Option<Option<Period>>,
+    /// End when this process does
+    #[arg(long, hide = true, value_name = "PID")]
+    child_of: Option<u32>,
+    #[command(flatten)]
+    gateway: GatewayFlag,
+    #[command(flatten)]
+    publication: PublicationArgs,
+}
+
+impl DetachArgs {
+    fn time_limit(&self) -> Option<Period> {
+        let flush = self.force_after.map_or(Duration::ZERO, |period| period.0);
+        self.wait.flatten().or(self.unpublish.then_some(Period(WAIT_DEFAULT.0 + flush)))
+    }
+
+    fn is_repeatable(&self) -> bool {
+        self.if_attached || self.unpublish
+    }
 }
 
 pub(crate) async fn run(args: &DetachArgs) -> Result<Report, Failure> {
-    let attached = named(&args.name)?;
-    let (device, volume) = (attached.device, attached.backend.volume.clone());
-    quoin_attach::detach(attached, args.force).await.map_err(|error| failure(&error))?;
-    Ok(Report::new(
-        format!("detached {volume} from {device}\n"),
-        serde_json::json!({ "volume": volume, "device": device.to_string(), "detached": true }),
-    ))
+    args.child_of.map_or(Ok(()), end_with)?;
+    let deadline = Deadline::after(args.time_limit());
+    // Without its disk, a path does not say which volume to unpublish.
+    let volume = match args.is_repeatable() && !(args.unpublish && args.name.starts_with('/')) {
+        true => devices::find(&args.name)?.map_or_else(|| args.name.clone(), |disk| disk.backend.volume),
+        false => devices::named(&args.name)?.backend.volume,
+    };
+    let _alone = if args.unpublish { Some(exclude_others(&volume, deadline).await?) } else { None };
+    let disk = devices::of_volume(&volume)?;
+    let mut text = format!("{volume} is not attached\n");
+    let mut forced = false;
+    if let Some(disk) = &disk {
+        let late = || {
+            Failure::unavailable(format!("{} could not be flushed and detached in time", disk.device))
+                .hint("`quoin status` shows what is missing; --force discards unwritten data")
+        };
+        forced = deadline.limit(remove(args, disk), late).await?;
+        text = format!("detached {volume} from {}{}\n", disk.device, if forced { " by force" } else { "" });
+    }
+    let mut unpublished = Vec::new();
+    if args.unpublish && !volume.contains('@') {
+        let gateway =
+            disk.as_ref().map_or_else(|| args.gateway.address(), |disk| Ok(disk.backend.gateway.clone()))?;
+        unpublished = unpublish(args, &volume, &gateway, deadline).await?;
+    }
+    text.extend(
+        unpublished.iter().map(|gateway| format!("gateway {gateway} can no longer read or write it\n")),
+    );
+    let json = serde_json::json!({
+        "volume": volume,
+        "device": disk.as_ref().map(|disk| disk.device.to_string()),
+        "detached": disk.is_some(),
+        "forced": forced,
+        "unpublished": unpublished,
+    });
+    Ok(Report::new(text, json))
+}
+
+/// Returns whether it took force.
+async fn remove(args: &DetachArgs, disk: &Attached) -> Result<bool, Failure> {
+    let detach = async |force: bool| {
+        quoin_attach::detach(disk.clone(), force).await.map(|()| force).map_err(|error| failure(&error))
+    };
+    if args.force {
+        return detach(true).await;
+    }
+    if disk.pid.is_none() && args.force_after.is_none() && !args.is_repeatable() {
+        return Err(failure(&Error::Unattended(disk.device)));
+    }
+    check_unused(disk).await?;
+    let outcome = match args.force_after.or(args.time_limit()) {
+        None => Some(detach(false).await.map(drop)),
+        Some(_) => Deadline::after(args.force_after).run(detach_in_child(disk)).await,
+    };
+    let has_failed = Places::default().state(disk) == Some(State::Failed);
+    let may_force = args.force_after.is_some() || (args.is_repeatable() && has_failed);
+    match outcome {
+        Some(Ok(())) => Ok(false),
+        // The kernel knows of more users than `check_unused`, such as swap.
+        Some(Err(refused)) if !may_force || refused == failure(&Error::Busy(disk.device)) => Err(refused),
+        Some(Err(_)) | None => detach(true).await,
+    }
+}
+
+pub(super) async fn check_unused(disk: &Attached) -> Result<(), Failure> {
+    let is_unused = disk.mounted_at.is_empty()
+        && poll::until(CLOSE_MAX, CLOSE_MAX / 10, || !Users::find().have(disk)).await;
+    is_unused.then_some(()).ok_or_else(|| failure(&Error::Busy(disk.device)))
+}
+
+/// A process cannot exit while it waits for a flush, not even by SIGKILL. So a command with a time limit leaves that to
+/// a child, which does nothing more after the flush if this future was dropped.
+async fn detach_in_child(disk: &Attached) -> Result<(), Failure> {
+    let binary = std::env::current_exe().map_err(|error| Failure::io("find this program", &error))?;
+    let mut command = Command::new(binary);
+    command
+        .args(["detach", &disk.backend.volume, "--output", "json"])
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
+    command.arg(format!("--child-of={}", std::process::id()));
+    let ended = command.output().await.map_err(|error| Failure::io("start a process", &error))?;
+    if ended.status.success() {
+        return Ok(());
+    }
+    let said: serde_json::Value = serde_json::from_slice(&ended.stderr).unwrap_or_default();
+    match serde_json::from_value::<Failure>(said["error"].clone()) {
+        Ok(gone) if gone.kind == Kind::NotFound => Ok(()),
+        Ok(refused) => Err(refused),
+        Err(_) => Err(Failure::failed(format!("detaching {} ended with {}", disk.device, ended.status))),
+    }
+}
+
+/// A child that outlived its killed parent could detach a disk that has been put to use again.
+fn end_with(parent: u32) -> Result<(), Failure> {
+    let is_tied = set_parent_process_death_signal(Some(Signal::KILL)).is_ok()
+        && std::os::unix::process::parent_id() == parent;
+    is_tied.then_some(()).ok_or_else(|| Failure::failed("the command that started this one has ended"))
+}
+
+async fn unpublish(
+    args: &DetachArgs,
+    volume: &str,
+    gateway: &str,
+    deadline: Deadline,
+) -> Result<Vec<String>, Failure> {
+    let attempt = async || match Publisher::find(&args.publication, volume, gateway).await {
+        Err(gone) if gone.kind == Kind::NotFound => Ok(Vec::new()),
+        found => found?.unpublish(args.fence_others).await,
+    };
+    keep_trying(deadline, attempt).await.map_err(|cause| Failure {
+        message: format!("{volume} is detached, but may still be published: {}", cause.message),
+        ..cause
+    })
 }

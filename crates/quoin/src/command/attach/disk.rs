@@ -1,15 +1,15 @@
 //! `quoin attach`: attaches a volume as a disk of this machine, and runs the process that serves it.
 
-use super::background;
 use super::error::failure;
 use super::options::DiskArgs;
+use super::publication::PublicationArgs;
+use super::{background, devices, publish};
 use crate::cli::Output;
 use crate::command::wait::time_limit;
 use crate::failure::{Failure, Kind};
 use crate::view::{Report, attached};
 use clap::Args;
-use quoin_attach::device::Places;
-use quoin_attach::{Ended, Session};
+use quoin_attach::{Ended, Session, Users};
 use quoin_service::logging::{self, LogFormat};
 use tokio_util::sync::CancellationToken;
 
@@ -22,8 +22,16 @@ pub(crate) struct AttachArgs {
     pub(crate) volume: String,
     #[command(flatten)]
     pub(crate) how: DiskArgs,
-    /// Stay in the foreground and serve the disk, for a service manager
+    /// First publish the volume to this machine's gateway. Keeps a disk that works, replaces one that has failed, and waits for up to 60s
     #[arg(long)]
+    publish: bool,
+    /// Unless the disk is there and works, first end the publications to all other gateways
+    #[arg(long, requires = "publish")]
+    pub(super) fence_others: bool,
+    #[command(flatten)]
+    pub(super) publication: PublicationArgs,
+    /// Stay in the foreground and serve the disk, for a service manager
+    #[arg(long, conflicts_with_all = ["publish", "fence_others", "require_daemon"])]
     foreground: bool,
     /// Run as the background process of `quoin attach`
     #[arg(long, hide = true)]
@@ -43,7 +51,10 @@ pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
         };
     }
     if !args.foreground {
-        let device = background::start(&args.how, &args.volume).await?;
+        let device = match args.publish {
+            true => publish::run(&args).await?,
+            false => background::start(&args.how, &args.volume).await?,
+        };
         return report(&args.volume, &format!("attached {} as {device}\n", args.volume))?.print(args.output);
     }
     let (session, stop) = attach(&args).await?;
@@ -101,7 +112,7 @@ async fn serve(session: Session, stop: CancellationToken) -> Result<(), Failure>
 
 /// What to print about a volume that is attached now.
 pub(crate) fn report(volume: &str, text: &str) -> Result<Report, Failure> {
-    let found = Places::default().find(volume).map_err(|error| Failure::io("read /sys/block", &error))?;
+    let found = devices::of_volume(volume)?;
     let found = found.ok_or_else(|| Failure::failed(format!("volume {volume} has just been detached")))?;
-    Ok(Report::new(text, attached::Attached::from(&found)))
+    Ok(Report::new(text, attached::Attached::new(&found, &Users::find())))
 }

@@ -45,10 +45,13 @@ pub(crate) fn failure(error: &Error) -> Failure {
             failed.hint(format!("omit --device, or run `quoin detach {volume}` first"))
         }
         Error::Busy(device) => failed.hint(format!(
-            "unmount it first (`quoin umount {device}`), or run `quoin detach --force`, which discards unwritten data"
+            "unmount it first (`quoin umount {device}`), stop what has it open (`fuser -v {device}`), or run `quoin detach --force`, which discards unwritten data"
         )),
         Error::Unattended(_) => Failure::unavailable(error.to_string()).hint(
             "`quoin attach VOLUME` takes it over; `quoin detach --force` removes it and discards unwritten data",
+        ),
+        Error::NoLink(_) => failed.hint(
+            "rename it: no part of its name may be empty, `.` or `..`, and `a` and `a/b` cannot both have a link",
         ),
         Error::Stuck(..) => failed.hint("it is detached as soon as no program has it open"),
         Error::Kernel { .. } => failed.hint("`dmesg` shows the kernel's messages"),

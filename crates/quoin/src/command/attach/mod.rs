@@ -9,6 +9,8 @@ pub(super) mod error;
 mod freeze;
 mod mount;
 mod options;
+mod publication;
+mod publish;
 pub(super) mod temporary;
 mod umount;
 
@@ -42,7 +44,7 @@ pub(super) fn run(command: Command, matches: &ArgMatches) -> Result<(), Failure>
     match command {
         Command::Attach(args) => block_on(disk::run(args)),
         Command::Detach(args) => block_on(detach::run(&args))?.print(args.output),
-        Command::Devices(args) => devices::run()?.print(args.output),
+        Command::Devices(args) => block_on(devices::run(&args))?.print(args.output),
         Command::Mount(args) => block_on(mount::run(&args))?.print(args.output),
         Command::Umount(args) => block_on(umount::run(&args))?.print(args.output),
         Command::AttachDaemon(args) => daemon::run(args, matches),

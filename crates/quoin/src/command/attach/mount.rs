@@ -5,6 +5,7 @@ use super::options::DiskArgs;
 use super::temporary::{self, ManagerArgs};
 use super::{background, devices, error};
 use crate::cli::Output;
+use crate::command::volume::lookup;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Args;
@@ -12,6 +13,10 @@ use quoin_attach::Tools;
 use quoin_attach::device::{Attached, Places};
 use quoin_attach::filesystem::{self, Kind, Plan, Refusal};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long the managers may take to say whether a volume is shared.
+const ASK_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(crate) struct MountArgs {
@@ -70,20 +75,28 @@ async fn attach_and_mount(
     how: &DiskArgs,
     directory: &Path,
 ) -> Result<Report, Failure> {
+    let is_checked = volume != args.volume || check_not_shared(args).await?;
     let former = devices::find(volume)?.filter(|attached| attached.backend.volume == volume);
     let is_attended = former.as_ref().is_some_and(|former| former.pid.is_some());
     if !is_attended {
         background::start(how, volume).await?;
     }
     let attached = devices::named(volume)?;
-    match tokio::task::spawn_blocking({
+    let mounting = {
         let (attached, name, directory) = (attached.clone(), args.volume.clone(), directory.to_owned());
         let (wanted, read_only) = (args.fs, how.read_only || attached.read_only || volume != args.volume);
         move || mount(&attached, &name, &directory, wanted, read_only)
-    })
-    .await
-    .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
-    {
+    };
+    let mounted = async {
+        if !is_checked && !is_attended {
+            // The cluster may have started while the disk waited for it.
+            check_not_shared(args).await?;
+        }
+        let done = tokio::task::spawn_blocking(mounting).await;
+        done.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+    };
+    let mounted = mounted.await;
+    match mounted {
         Ok((kind, formatted)) => Ok(report(&attached, &args.volume, directory, &kind, formatted)),
         Err(failure) => {
             if former.is_none() {
@@ -92,6 +105,21 @@ async fn attach_and_mount(
             }
             Err(failure)
         }
+    }
+}
+
+/// Returns whether the managers have answered. Mounting must also work on machines that only reach a gateway.
+async fn check_not_shared(args: &MountArgs) -> Result<bool, Failure> {
+    let name = &args.volume;
+    let Ok(client) = args.managers.client(args.output) else { return Ok(false) };
+    match tokio::time::timeout(ASK_MAX, lookup::get(&client, name)).await {
+        Ok(Ok(volume)) if volume.shared => Err(Failure::failed(format!(
+            "cannot mount volume {name}: it is shared, and a filesystem is destroyed if two machines mount it"
+        ))
+        .hint(format!(
+            "mount a snapshot of it, or make it a guest's disk with `quoin attach {name} --publish`"
+        ))),
+        answer => Ok(matches!(answer, Ok(Ok(_)))),
     }
 }
 

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Where a gateway serves NBD by default.
-const GATEWAY_DEFAULT: &str = "127.0.0.1:10809";
+pub(super) const GATEWAY_DEFAULT: &str = "127.0.0.1:10809";
 /// The longest name that NBD allows for an export.
 const NAME_BYTES_MAX: usize = 4096;
 
@@ -45,6 +45,12 @@ pub(crate) struct DiskArgs {
     /// Refuse writes
     #[arg(long)]
     pub(crate) read_only: bool,
+    /// Keep this machine's udev from probing the disk, because its content belongs to a guest
+    #[arg(long)]
+    opaque: bool,
+    /// Fail unless `quoin attach-daemon` serves the disk, instead of starting a process for it
+    #[arg(long)]
+    pub(crate) require_daemon: bool,
     /// The logical block size: 512, 1024, 2048 or 4096
     #[arg(long, value_name = "BYTES", default_value = "512", value_parser = block_bytes)]
     block_size: u32,
@@ -97,6 +103,7 @@ impl DiskArgs {
             block_bytes: self.block_size,
             timeout: self.timeout.0,
             dead_timeout: self.dead_timeout.0,
+            opaque: self.opaque,
         })
     }
 
@@ -115,6 +122,7 @@ impl DiskArgs {
         arguments.extend(options.device.map(|device| format!("--device={device}")));
         arguments.extend(options.connections.map(|count| format!("--connections={count}")));
         arguments.extend(options.read_only.then(|| "--read-only".to_owned()));
+        arguments.extend(options.opaque.then(|| "--opaque".to_owned()));
         arguments.extend(self.wait.map(|time| match time {
             Some(Period(time)) => format!("--wait={}ms", time.as_millis()),
             None => "--wait".to_owned(),

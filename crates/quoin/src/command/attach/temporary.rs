@@ -25,12 +25,12 @@ const CREATE_MAX: Duration = Duration::from_secs(30);
 /// How long the gateway may take to report that the clone has no clients.
 const DELETE_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct ManagerArgs {
-    /// The cluster managers, which only a snapshot needs: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
+    /// The cluster managers, for publications and mounted snapshots: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
     #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR")]
     manager: Option<String>,
-    /// An identity file, or the CA's file, which only a snapshot needs [default: as for other commands]
+    /// An identity file, or the CA's file, for the managers [default: as for other commands]
     #[arg(long, env = "QUOIN_IDENTITY", value_name = "FILE")]
     identity: Option<String>,
 }
