@@ -1,7 +1,7 @@
-//! The guest's kernel and its initramfs, which is its only filesystem.
+//! The guest's kernel and its initramfs.
 
 use super::archive::Archive;
-use super::{Client, initiator};
+use super::{Client, debian, initiator};
 use crate::command::{binary, program, run, target};
 use crate::files::{entries, find};
 use std::collections::BTreeSet;
@@ -34,9 +34,8 @@ const PROGRAMS: [&str; 15] = [
 /// The longest time that any program called here may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The guest's `/init`: prepares the system and runs the script. Its error output goes to the console, because logs and
-/// progress lines would break into the lines that the test waits for.
-const INIT: &str = r#"#!/bin/busybox sh
+/// The guest's `/init`: prepares the system.
+const INIT: &str = r"#!/bin/busybox sh
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/ LC_ALL=C
 /bin/busybox mkdir -p /dev /proc /sys /run /tmp /mnt /usr/sbin /usr/bin /sbin
 /bin/busybox --install -s /bin
@@ -44,6 +43,11 @@ mount -t devtmpfs dev /dev; mount -t proc proc /proc; mount -t sysfs sys /sys
 mount -t tmpfs run /run; mount -t tmpfs tmp /tmp
 while read -r module; do [ $module = nbd ] || insmod /modules/$module.ko; done </modules/order
 ip link set lo up; ip addr add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2
+";
+
+/// Runs the script. Its error output goes to the console, because logs and progress lines would break into the lines
+/// that the test waits for.
+const MAIN: &str = r#"
 exec </dev/ttyS1 >/dev/ttyS1 2>&1
 stty raw -echo
 echo "GUEST begins"
@@ -51,7 +55,7 @@ sh -e /script 2>/dev/console
 echo "GUEST ends $?"
 stty raw # waits until that line is sent
 sync
-poweroff -f
+busybox poweroff -f
 "#;
 
 /// The Debian packages for a guest.
@@ -114,27 +118,33 @@ pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs
     let mut archive = Archive::new(out);
     let written = (|| {
         archive.file("bin/busybox", &read(&within(&unpacked, "bin/busybox")))?;
-        archive.file("init", INIT.as_bytes())?;
+        let is_debian = matches!(client, Client::Debian(_));
+        let next = if is_debian { debian::SWITCH } else { ". /main" };
+        archive.file("init", [INIT, next].concat().as_bytes())?;
+        archive.file("main", MAIN.as_bytes())?;
         archive.file("script", script.as_bytes())?;
         let (all, mut order) = (within(&unpacked, "lib/modules"), Vec::new());
         MODULES.iter().for_each(|module| modules(&all, module, &mut order));
         if client == Client::Iscsi {
             initiator::MODULES.iter().for_each(|module| modules(&all, module, &mut order));
         }
+        let names: Vec<_> = order.iter().map(|(name, _)| format!("{name}\n")).collect();
+        archive.file("modules/order", names.concat().as_bytes())?;
+        if is_debian {
+            debian::MODULES.iter().for_each(|module| modules(&all, module, &mut order));
+        }
         for (name, content) in &order {
             archive.file(&format!("modules/{name}.ko"), content)?;
         }
-        let names: Vec<_> = order.iter().map(|(name, _)| format!("{name}\n")).collect();
-        archive.file("modules/order", names.concat().as_bytes())?;
         let mut libraries = BTreeSet::new();
-        for name in PROGRAMS {
+        for name in PROGRAMS.into_iter().filter(|_| !is_debian) {
             let path = which(name);
             let real = path.canonicalize().expect("a program that was found");
             archive.file(&format!("usr/sbin/{name}"), &read(&real))?;
             libraries.extend(libraries_of(&real, &[]));
         }
         match client {
-            Client::Quoin => {
+            Client::Quoin | Client::Debian(_) => {
                 archive.file("usr/bin/quoin", &read(&binary()))?;
                 libraries.extend(libraries_of(&binary(), &[]));
             }

@@ -36,11 +36,7 @@ const SETTINGS: [&str; 4] = [
 ];
 
 /// Does what the packages' services do on a real machine, but leaves multipathd to the test.
-///
-/// The guest drops its own 127.0.0.1 and reaches this machine's instead. Portals then have the same address for
-/// initiators and gateways, as on a real storage network.
 pub(super) const START: &str = r"
-ip addr del 127.0.0.1/8 dev lo; echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
 mkdir -p /run/lock /var/lib; ln -s /run /var/run
 echo root:x:0:0::/:/bin/sh >/etc/passwd
 echo InitiatorName=iqn.2026-01.org.example:host-1 >/etc/iscsi/initiatorname.iscsi

@@ -5,8 +5,11 @@
 //! machine's 127.0.0.1 as [`HOST`], and runs one script. The script and the test exchange lines over a serial port.
 
 mod archive;
+mod debian;
 mod image;
 mod initiator;
+
+pub use debian::Cable;
 
 use crate::clock::{now, pause};
 use crate::command::program;
@@ -26,6 +29,10 @@ pub const HOST: &str = "10.0.2.2";
 pub const RECENT: (u32, u32) = (6, 12);
 /// The guest's port that this machine reaches at [`Guest::forwarded`].
 pub const FORWARDED_PORT: u16 = 7000;
+/// The line of a script with which the guest drops its own 127.0.0.1 and reaches this machine's instead. Servers then
+/// have the same address for everybody, as on a real network.
+pub const SHARE_LOOPBACK: &str =
+    "ip addr del 127.0.0.1/8 dev lo; echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet\n";
 /// What the guest says before it runs the script.
 const BEGINS: &str = "GUEST begins";
 /// Runs the commands of [`Guest::run`].
@@ -33,7 +40,7 @@ const SHELL: &str = r#"
 set +e
 while read -r command; do
     eval "$command" </dev/null >/tmp/output 2>&1
-    echo "RAN $? $(tr '\n' ' ' </tmp/output)"
+    printf '%s\n' "RAN $? $(tr '\n' ' ' </tmp/output)"
 done
 "#;
 /// How long the first boot may take. Each further one gets this much more, in case the machine is only slow.
@@ -51,11 +58,17 @@ pub fn access(managers: &str, identity: &Path) -> String {
     )
 }
 
+/// The lines of a script that write an executable text file, and create its directory.
+pub fn file(path: &str, text: &str) -> String {
+    format!("mkdir -p $(dirname {path})\ncat >{path} <<'END OF FILE'\n{text}\nEND OF FILE\nchmod +x {path}\n")
+}
+
 /// The programs with which a guest uses volumes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Client {
     Quoin,
     Iscsi,
+    Debian(Option<Cable>),
 }
 
 /// A running guest. Dropping it ends it.
@@ -109,6 +122,9 @@ impl Guest {
         let forwarded = free_address();
         let mut command = qemu(&kernel, &initramfs, &dir.path().join("console.log"), forwarded);
         command.args(["-smp", &processors.to_string()]);
+        if let Client::Debian(cable) = client {
+            debian::add_devices(&mut command, cable);
+        }
         let errors = File::create(dir.path().join("qemu.log")).expect("a log");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
         let mut child = command
@@ -137,7 +153,25 @@ impl Guest {
     #[track_caller]
     pub fn boot_initiator(script: &str) -> Self {
         // With two processors, a login can fail if this machine holds one up ("Login/Text in progress").
-        Self::start((0, 0), Client::Iscsi, 1, &format!("{}{script}{SHELL}", initiator::START))
+        Self::start((0, 0), Client::Iscsi, 1, &format!("{SHARE_LOOPBACK}{}{script}{SHELL}", initiator::START))
+    }
+
+    /// The same as [`Guest::boot_shell`], in the Debian system that `cargo xtask tools` builds. What the guest changes
+    /// there ends with it.
+    #[track_caller]
+    pub fn boot_debian(at_least: (u32, u32), script: &str) -> Self {
+        Self::start(at_least, Client::Debian(None), 1, &format!("{script}{SHELL}"))
+    }
+
+    /// The same as [`Guest::boot_debian`], with a cable to another guest.
+    #[track_caller]
+    pub fn boot_debian_on(cable: Cable, script: &str) -> Self {
+        Self::start((0, 0), Client::Debian(Some(cable)), 1, &format!("{script}{SHELL}"))
+    }
+
+    /// The emulator's pid.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// Runs one line in the guest's shell, and returns its output with spaces for line breaks.

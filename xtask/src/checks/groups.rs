@@ -26,11 +26,18 @@ pub(crate) enum Group {
     Machines,
     /// PostgreSQL on clones and restored volumes
     Postgres,
+    /// The agent for Pacemaker, and failovers of PostgreSQL between two guests
+    Pacemaker,
     /// Storage nodes on ext4 and XFS that are full, or whose device fails
     Filesystems,
 }
 
 impl Group {
+    /// Whether its guests boot a whole Debian system.
+    pub(super) const fn needs_debian_guest(self) -> bool {
+        matches!(self, Self::Pacemaker)
+    }
+
     /// A regular expression for how the names of its end-to-end tests begin.
     const fn tests(self) -> Option<&'static str> {
         match self {
@@ -41,6 +48,7 @@ impl Group {
             Self::CsiNode => Some("csi_node::"),
             Self::Machines => Some("machines::"),
             Self::Postgres => Some("postgres::"),
+            Self::Pacemaker => Some("pacemaker::"),
             Self::Filesystems => Some("filesystems::"),
         }
     }

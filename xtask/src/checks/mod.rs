@@ -52,6 +52,7 @@ fn obstacle(group: Group) -> Option<&'static str> {
         Group::Upgrades if !released::is_in_history() => {
             Some("needs git's history (`git fetch --unshallow`)")
         }
+        _ if group.needs_debian_guest() => tools::machines::obstacle_to_building(),
         _ => None,
     }
 }
@@ -103,6 +104,9 @@ fn test(selection: &Selection) -> Outcome {
     }
     if selection.has(Group::Machines) {
         outcome = outcome.and(check("system for containers", tools::machines::provide));
+    }
+    if selection.groups.iter().any(|group| group.needs_debian_guest()) {
+        outcome = outcome.and(check("system for guests", tools::machines::provide_for_guests));
     }
     let Some(filter) = selection.end_to_end() else { return outcome };
     let packages = check("packages", || package::run(Build::Debug));

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 const END_TO_END: &str = "quoin-e2e";
 /// The end-to-end tests that need only the program, as a filter of nextest.
-const WITHOUT_PACKAGES: &str = "not test(/^(machines|packages|upgrade)::/)";
+const WITHOUT_PACKAGES: &str = "not test(/^(machines|pacemaker|packages|upgrade)::/)";
 /// Unoptimized, the longest randomized tests would take many minutes, so they try only their first cases here.
 const FEWER_CASES: [(&str, &str, &str); 4] = [
     ("quoin-fuzz-bodies", "QUOIN_FUZZ_INPUTS", "100"),
@@ -69,7 +69,8 @@ fn test(package: &str, filter: Option<&str>) -> Outcome {
     if package == END_TO_END && filter.is_none() {
         arguments.extend(["--filterset", WITHOUT_PACKAGES]);
         not_run.push(
-            "the tests of packages, machines and upgrades, which `cargo xtask test --all` runs".to_owned(),
+            "the tests that need packages, a Debian system or a release, which `cargo xtask test --all` runs"
+                .to_owned(),
         );
     }
     let mut variables = Vec::new();

@@ -26,6 +26,9 @@ pub(crate) fn all() -> Result<(), String> {
     components()?;
     linker::provide()?;
     for_full_run()?;
+    if machines::obstacle_to_building().is_none() {
+        machines::provide_for_guests()?;
+    }
     if machines::obstacle().is_none() { machines::provide() } else { Ok(()) }
 }
 

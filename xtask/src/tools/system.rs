@@ -55,6 +55,8 @@ pub(super) const FOR_POSTGRES: &[Tool] = &[movable("nbdfuse", "libnbd-bin"), fix
 pub(super) const FOR_MACHINES: &[Tool] =
     &[fixed("systemd-nspawn", "systemd-container"), fixed("mmdebstrap", "mmdebstrap")];
 
+pub(super) const FOR_DEBIAN_GUESTS: &[Tool] = &[fixed("mmdebstrap", "mmdebstrap")];
+
 pub(super) const FOR_BENCHMARKS: &[Tool] = &[
     movable("fio", "fio"),
     fixed("nbdkit", "nbdkit"),
