@@ -42,19 +42,12 @@ impl Publisher {
         let gateways = client.ask(Cluster::list_gateways, request).await?.gateways;
         let known = args.gateway_name.clone().or_else(|| installed_name(address));
         let own = known.or_else(|| name_by_address(&gateways, &quoin_service::host::name(), address));
-        let own = own.ok_or_else(|| {
+        // To the managers, an empty name means whichever gateway has the volume.
+        let own = own.filter(|name| !name.is_empty()).ok_or_else(|| {
             Failure::failed(format!("cannot tell which gateway serves {address}"))
                 .hint("name it with --gateway-name; `quoin gateway list` shows the gateways")
         })?;
         Ok(Self { client, volume, gateways, own })
-    }
-
-    /// Managers of version 0.3.0 send no list.
-    fn publications(&self) -> &[v1::Publication] {
-        match self.volume.publications.as_slice() {
-            [] => self.volume.publication.as_slice(),
-            all => all,
-        }
     }
 
     pub(super) async fn publish(&self, read_only: bool, fence_others: bool) -> Result<(), Failure> {
@@ -64,11 +57,18 @@ impl Publisher {
             return Err(Failure::unavailable(format!("gateway {own} is not online"))
                 .hint("`quoin gateway list` shows the gateways"));
         }
-        self.fence(|known| match known.gateway == *own {
+        let is_shared = self.volume.shared;
+        if is_shared && fence_others {
+            // One fence may wait for another dead gateway that has the turn, so they all begin together.
+            self.fence(v1::FenceRequest { all: true, except: own.clone(), ..Default::default() }).await?;
+        }
+        let is_in_the_way = |known: &&v1::Publication| match known.gateway == *own {
             true => known.withdrawn,
-            false => fence_others || (known.withdrawn && !self.volume.shared),
-        })
-        .await?;
+            false => !is_shared && (fence_others || known.withdrawn),
+        };
+        if let Some(known) = self.volume.all_publications().iter().find(is_in_the_way) {
+            self.fence(v1::FenceRequest { gateway: known.gateway.clone(), ..Default::default() }).await?;
+        }
         let request = v1::PublishVolumeRequest {
             volume: Some(self.volume.reference()),
             gateway: own.clone(),
@@ -81,27 +81,20 @@ impl Publisher {
 
     /// Returns the gateways that were fenced.
     pub(super) async fn unpublish(&self, fence_others: bool) -> Result<Vec<String>, Failure> {
-        self.fence(|known| fence_others || known.gateway == self.own).await
+        let gateway = if fence_others { String::new() } else { self.own.clone() };
+        self.fence(v1::FenceRequest { gateway, all: fence_others, ..Default::default() }).await?;
+        let gateways = self.volume.all_publications().iter().map(|known| &known.gateway);
+        Ok(gateways.filter(|gateway| fence_others || **gateway == self.own).cloned().collect())
     }
 
-    /// Ends the chosen publications (rule P2), and returns their gateways.
-    async fn fence(&self, is_chosen: impl Fn(&v1::Publication) -> bool) -> Result<Vec<String>, Failure> {
-        let mut fenced = Vec::new();
-        for known in self.publications().iter().filter(|known| is_chosen(known)) {
-            let gateway = &known.gateway;
-            let volume = Some(self.volume.reference());
-            let request = v1::FenceRequest { volume, gateway: gateway.clone(), if_silent: false };
-            let reply = self.client.ask(Cluster::fence, request).await?;
-            if !reply.done {
-                return Err(Failure::unavailable(format!(
-                    "gateway {gateway} is not fenced yet: {}",
-                    reply.detail
-                ))
-                .hint("the managers keep trying; run this again to wait for them"));
-            }
-            fenced.push(gateway.clone());
-        }
-        Ok(fenced)
+    /// Succeeds only when these publications have ended (rule P2).
+    async fn fence(&self, whom: v1::FenceRequest) -> Result<(), Failure> {
+        let request = v1::FenceRequest { volume: Some(self.volume.reference()), ..whom };
+        let reply = self.client.ask(Cluster::fence, request).await?;
+        reply.done.then_some(()).ok_or_else(|| {
+            Failure::unavailable(format!("fencing is not finished: {}", reply.detail))
+                .hint("the managers keep trying; run this again to wait for them")
+        })
     }
 }
 
