@@ -35,7 +35,7 @@ pub(crate) enum Group {
 impl Group {
     /// Whether its guests boot a whole Debian system.
     pub(super) const fn needs_debian_guest(self) -> bool {
-        matches!(self, Self::Pacemaker)
+        matches!(self, Self::Attach | Self::Pacemaker)
     }
 
     /// A regular expression for how the names of its end-to-end tests begin.
