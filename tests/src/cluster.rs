@@ -132,6 +132,17 @@ pub trait Cluster {
         });
     }
 
+    /// Waits until `quoin gateway list` shows this state.
+    #[track_caller]
+    fn until_gateway_is(&self, gateway: &str, state: &str) {
+        until(&format!("{gateway} to be {state}"), PATIENCE, || {
+            let list = self.json(&["gateway", "list"]);
+            let all = list["gateways"].as_array().expect("gateways");
+            let is_so = all.iter().any(|one| one["name"] == gateway && one["state"] == state);
+            if is_so { Ok(()) } else { Err(list.to_string()) }
+        });
+    }
+
     /// Waits until the status shows a storage node's copies as missing. Only then does a later "in sync" mean that the
     /// node has come back.
     #[track_caller]

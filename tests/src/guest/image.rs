@@ -128,6 +128,9 @@ pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs
         if client == Client::Iscsi {
             initiator::MODULES.iter().for_each(|module| modules(&all, module, &mut order));
         }
+        if matches!(client, Client::Virtio(_)) {
+            modules(&all, "virtio_blk", &mut order);
+        }
         let names: Vec<_> = order.iter().map(|(name, _)| format!("{name}\n")).collect();
         archive.file("modules/order", names.concat().as_bytes())?;
         if is_debian {
@@ -137,7 +140,7 @@ pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs
             archive.file(&format!("modules/{name}.ko"), content)?;
         }
         let mut libraries = BTreeSet::new();
-        for name in PROGRAMS.into_iter().filter(|_| !is_debian) {
+        for name in PROGRAMS.into_iter().filter(|_| matches!(client, Client::Quoin | Client::Iscsi)) {
             let path = which(name);
             let real = path.canonicalize().expect("a program that was found");
             archive.file(&format!("usr/sbin/{name}"), &read(&real))?;
@@ -149,6 +152,7 @@ pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs
                 libraries.extend(libraries_of(&binary(), &[]));
             }
             Client::Iscsi => initiator::add(&mut archive)?,
+            Client::Virtio(_) => {}
         }
         for library in libraries {
             archive.file(library.trim_start_matches('/'), &read(Path::new(&library)))?;

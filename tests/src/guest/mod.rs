@@ -8,8 +8,11 @@ mod archive;
 mod debian;
 mod image;
 mod initiator;
+mod migration;
+mod monitor;
 
 pub use debian::Cable;
+pub use migration::Vm;
 
 use crate::clock::{now, pause};
 use crate::command::program;
@@ -68,6 +71,7 @@ pub fn file(path: &str, text: &str) -> String {
 enum Client {
     Quoin,
     Iscsi,
+    Virtio(migration::Addresses),
     Debian(Option<Cable>),
 }
 
@@ -122,8 +126,10 @@ impl Guest {
         let forwarded = free_address();
         let mut command = qemu(&kernel, &initramfs, &dir.path().join("console.log"), forwarded);
         command.args(["-smp", &processors.to_string()]);
-        if let Client::Debian(cable) = client {
-            debian::add_devices(&mut command, cable);
+        match client {
+            Client::Debian(cable) => debian::add_devices(&mut command, cable),
+            Client::Virtio(addresses) => migration::add_devices(&mut command, addresses),
+            Client::Quoin | Client::Iscsi => {}
         }
         let errors = File::create(dir.path().join("qemu.log")).expect("a log");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
