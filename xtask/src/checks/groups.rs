@@ -20,6 +20,8 @@ pub(crate) enum Group {
     Browser,
     /// More tests of attached disks, in a guest
     Attach,
+    /// Live migrations of a guest, while gateways fail
+    Migration,
     /// The CSI node plugin, in a guest
     CsiNode,
     /// The package and its units, in containers with systemd
@@ -35,7 +37,7 @@ pub(crate) enum Group {
 impl Group {
     /// Whether its guests boot a whole Debian system.
     pub(super) const fn needs_debian_guest(self) -> bool {
-        matches!(self, Self::Pacemaker)
+        matches!(self, Self::Migration | Self::Pacemaker)
     }
 
     /// A regular expression for how the names of its end-to-end tests begin.
@@ -45,6 +47,7 @@ impl Group {
             Self::Upgrades => Some("upgrade::"),
             Self::Browser => Some("console::(actions::|screens::|shared::it_serves_https)"),
             Self::Attach => Some("attach::|guest::|shutdown::|backups::drill::the_manuals_check"),
+            Self::Migration => Some("migration::"),
             Self::CsiNode => Some("csi_node::"),
             Self::Machines => Some("machines::"),
             Self::Postgres => Some("postgres::"),
