@@ -138,7 +138,7 @@ pub trait Cluster {
         until(&format!("{gateway} to be {state}"), PATIENCE, || {
             let list = self.json(&["gateway", "list"]);
             let all = list["gateways"].as_array().expect("gateways");
-            let is_so = all.iter().any(|one| one["name"] == gateway && one["state"] == state);
+            let is_so = all.iter().any(|one| one["id"] == gateway && one["state"] == state);
             if is_so { Ok(()) } else { Err(list.to_string()) }
         });
     }
