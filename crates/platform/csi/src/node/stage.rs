@@ -211,7 +211,7 @@ impl Staging<'_> {
                 block_bytes: 512,
                 timeout: TIMEOUT_DEFAULT,
                 dead_timeout: self.node.config.dead_timeout,
-                opaque: false,
+                opaque: self.access.is_shared(),
             };
             block_on(daemon::attach(&options)).map_err(refused)?.set_read_only(false).map_err(failed)?;
         }
