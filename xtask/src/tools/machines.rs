@@ -10,8 +10,8 @@ use std::process::Command;
 const PACKAGES: &str = "systemd-sysv,udev,dbus,passwd,e2fsprogs,xfsprogs,fdisk,iproute2,procps,nftables,openssh-server,\
                         curl,jq,libnbd-bin";
 /// The same for guests.
-const GUEST_PACKAGES: &str = "kmod,udev,iproute2,procps,psmisc,e2fsprogs,fdisk,socat,jq,nftables,perl,libjson-perl,lvm2,\
-                              nfs-common,qemu-utils,pacemaker,pacemaker-cli-utils,corosync,resource-agents,postgresql";
+const GUEST_PACKAGES: &str = "mount,kmod,udev,iproute2,procps,psmisc,e2fsprogs,fdisk,socat,jq,nftables,perl,libjson-perl,\
+                              lvm2,nfs-common,qemu-utils,pacemaker,pacemaker-cli-utils,corosync,resource-agents,postgresql";
 /// The file in the system that says which packages it was built with.
 const STAMP: &str = "etc/packages";
 
