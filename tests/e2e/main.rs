@@ -46,6 +46,7 @@ mod manual;
 mod names;
 mod nbd_access;
 mod network;
+mod pacemaker;
 mod packages;
 mod partitions;
 mod placement;

@@ -25,6 +25,7 @@ pub(crate) fn write(prefix: &Path, program: &Path, zsh: &str) -> Result<(), Stri
     let (sources, share) = (workspace::root(), prefix.join("share"));
     copy(program, &prefix.join("bin/quoin"), 0o755)?;
     copy(&sources.join("deploy/faults"), &prefix.join("bin"), 0o755)?;
+    copy(&sources.join("deploy/pacemaker"), &prefix.join("lib/ocf/resource.d/quoin"), 0o755)?;
     let manual = share.join("man/man1");
     make_dir(&manual)?;
     workspace::output(Command::new(program).arg("man-pages").arg(&manual))?;
@@ -80,8 +81,12 @@ mod tests {
         assert_eq!(read("share/bash-completion/completions/quoin"), "bash\n");
         assert_eq!(read("share/zsh/vendor-completions/_quoin"), "zsh\n");
         assert_eq!(read("share/fish/vendor_completions.d/quoin.fish"), "fish\n");
-        for example in ["usr/bin/quoin-faults-ssh", "usr/bin/quoin-faults-kubectl"] {
-            assert_eq!(fs::metadata(dir.join(example)).unwrap().permissions().mode() & 0o777, 0o755);
+        for path in [
+            "usr/bin/quoin-faults-ssh",
+            "usr/bin/quoin-faults-kubectl",
+            "usr/lib/ocf/resource.d/quoin/volume",
+        ] {
+            assert_eq!(fs::metadata(dir.join(path)).unwrap().permissions().mode() & 0o777, 0o755);
         }
         assert!(read("lib/systemd/system/quoin-gateway.socket").contains("ListenStream"));
         assert!(
