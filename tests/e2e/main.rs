@@ -47,6 +47,7 @@ mod migration;
 mod names;
 mod nbd_access;
 mod network;
+mod pacemaker;
 mod packages;
 mod partitions;
 mod placement;
