@@ -51,6 +51,7 @@ mod partitions;
 mod placement;
 mod policies;
 mod postgres;
+mod proxmox;
 mod real_image;
 mod rebuild;
 mod recoveries;

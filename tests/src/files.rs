@@ -14,8 +14,8 @@ pub fn find(dir: &Path, fits: impl Fn(&str) -> bool) -> Option<PathBuf> {
     entries(dir).find(|path| path.file_name().and_then(|name| name.to_str()).is_some_and(&fits))
 }
 
-/// The package whose name ends like this.
+/// The package of the program whose name ends like this.
 pub fn package(end: &str) -> PathBuf {
-    let found = find(&target().join("package"), |name| name.ends_with(end));
+    let found = find(&target().join("package"), |name| name.ends_with(end) && !name.contains("proxmox"));
     found.unwrap_or_else(|| panic!("no package *{end}: `cargo xtask package` builds it"))
 }

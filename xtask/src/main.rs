@@ -49,6 +49,8 @@ enum Task {
     Script,
     /// Check the shell scripts that users get
     Shell,
+    /// Check the plugin for Proxmox VE and its tests
+    Perl,
     /// Install the programs that the checks need, or say what is missing
     Tools,
     /// Build a Debian package and a tarball in target/package
@@ -152,6 +154,7 @@ fn main() -> ExitCode {
         Task::Python => report("Python", checks::python::run),
         Task::Script => report("JavaScript", checks::script::run),
         Task::Shell => report("shell scripts", checks::shell::run),
+        Task::Perl => report("Perl", checks::perl::run),
         Task::Tools => report("tools", tools::all),
         Task::Package(options) => report("packages", || package::run(options.build())),
         Task::Image(options) => report("image", || image::run(options.build())),

@@ -4,9 +4,10 @@ use clap::ValueEnum;
 use std::fmt;
 
 /// The tests that would belong to a group, but stay in the ordinary run, so that it has one of each kind.
-const KEPT: [&str; 2] = [
+const KEPT: [&str; 3] = [
     "attach::a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained",
     "console::screens::markup_stays_text_links_outlast_updates_and_a_login_can_be_ended",
+    "proxmox::a_controller_manages_disks_snapshots_and_templates",
 ];
 
 /// A slow group.
@@ -22,6 +23,8 @@ pub(crate) enum Group {
     Attach,
     /// The CSI node plugin, in a guest
     CsiNode,
+    /// The plugin for Proxmox VE with devices, udev and LVM, in a guest
+    Proxmox,
     /// The package and its units, in containers with systemd
     Machines,
     /// PostgreSQL on clones and restored volumes
@@ -35,7 +38,7 @@ pub(crate) enum Group {
 impl Group {
     /// Whether its guests boot a whole Debian system.
     pub(super) const fn needs_debian_guest(self) -> bool {
-        matches!(self, Self::Pacemaker)
+        matches!(self, Self::Pacemaker | Self::Proxmox)
     }
 
     /// A regular expression for how the names of its end-to-end tests begin.
@@ -46,6 +49,7 @@ impl Group {
             Self::Browser => Some("console::(actions::|screens::|shared::it_serves_https)"),
             Self::Attach => Some("attach::|guest::|shutdown::|backups::drill::the_manuals_check"),
             Self::CsiNode => Some("csi_node::"),
+            Self::Proxmox => Some("proxmox::"),
             Self::Machines => Some("machines::"),
             Self::Postgres => Some("postgres::"),
             Self::Pacemaker => Some("pacemaker::"),

@@ -3,6 +3,7 @@
 mod groups;
 mod nextest;
 mod one_crate;
+pub(crate) mod perl;
 pub(crate) mod python;
 pub(crate) mod script;
 pub(crate) mod shell;
@@ -117,6 +118,7 @@ fn test(selection: &Selection) -> Outcome {
 fn without_clusters() -> Outcome {
     let mut doc_tests = workspace::full_build(&["test", "--doc", "--no-fail-fast", "--quiet"]);
     check("dependencies", deny)
+        .and(check("Perl", perl::run))
         .and(check("Python", python::run))
         .and(check("JavaScript", script::run))
         .and(check("shell scripts", shell::run))

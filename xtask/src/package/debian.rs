@@ -1,15 +1,13 @@
-//! The Debian package, from the control files in `deploy/debian`.
+//! The Debian packages, from the control files in `deploy/debian` and `deploy/proxmox/debian`.
 
 use super::tree;
 use crate::tools::linker;
 use crate::workspace;
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What runs when the package is installed, upgraded and removed.
-const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
+/// The services of Proxmox that start and stop guests.
+const PROXMOX_SERVICES: [&str; 2] = ["pve-guests", "pve-ha-lrm"];
 
 /// Writes the package into `dir`, with this level of compression.
 pub(crate) fn write(dir: &Path, program: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
@@ -18,32 +16,49 @@ pub(crate) fn write(dir: &Path, program: &Path, version: &str, level: u8) -> Res
     tree::write(&root.join("usr"), program, "vendor-completions")?;
     // Empty: dpkg never touches what administrators put there.
     tree::make_dir(&root.join("etc/quoin"))?;
-    let kibibytes =
-        workspace::output(Command::new("du").args(["--summarize", "--block-size=1024"]).arg(&root))?;
-    let kibibytes = kibibytes.split_whitespace().next().unwrap_or_default();
-    let values = [
-        ("@VERSION@", version),
-        ("@ARCHITECTURE@", architecture),
-        ("@KIBIBYTES@", kibibytes),
-        ("@GLIBC@", linker::GLIBC),
-    ];
-    write_control(&root.join("DEBIAN"), &values).map_err(|error| format!("{}: {error}", root.display()))?;
-    let file = dir.join(format!("quoin_{version}_{architecture}.deb"));
+    write_control(&root, "deploy/debian", version)?;
+    build(&root, dir.join(format!("quoin_{version}_{architecture}.deb")), level)
+}
+
+/// The same for the package `quoin-proxmox`.
+pub(crate) fn write_proxmox(dir: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
+    let sources = workspace::root().join("deploy/proxmox");
+    let root = dir.join("proxmox");
+    tree::copy(&sources.join("perl"), &root.join("usr/share/perl5"), 0o644)?;
+    tree::copy(
+        &workspace::root().join("LICENSE"),
+        &root.join("usr/share/doc/quoin-proxmox/copyright"),
+        0o644,
+    )?;
+    for service in PROXMOX_SERVICES {
+        let drop_in = root.join(format!("usr/lib/systemd/system/{service}.service.d/quoin.conf"));
+        tree::copy(&sources.join("quoin.conf"), &drop_in, 0o644)?;
+    }
+    write_control(&root, "deploy/proxmox/debian", version)?;
+    build(&root, dir.join(format!("quoin-proxmox_{version}_all.deb")), level)
+}
+
+fn build(root: &Path, file: PathBuf, level: u8) -> Result<PathBuf, String> {
     let mut dpkg = Command::new("dpkg-deb");
     workspace::output(
-        dpkg.arg(format!("-z{level}")).args(["--root-owner-group", "--build"]).args([&root, &file]),
+        dpkg.arg(format!("-z{level}")).args(["--root-owner-group", "--build"]).arg(root).arg(&file),
     )?;
     Ok(file)
 }
 
-fn write_control(into: &Path, values: &[(&str, &str)]) -> std::io::Result<()> {
-    let from = workspace::root().join("deploy/debian");
-    fs::create_dir_all(into)?;
-    let control = fs::read_to_string(from.join("control"))?;
-    let control = values.iter().fold(control, |text, (name, value)| text.replace(name, value));
-    fs::write(into.join("control"), control)?;
-    SCRIPTS.iter().try_for_each(|script| {
-        fs::copy(from.join(script), into.join(script))?;
-        fs::set_permissions(into.join(script), fs::Permissions::from_mode(0o755))
-    })
+fn write_control(root: &Path, sources: &str, version: &str) -> Result<(), String> {
+    let usage = workspace::output(Command::new("du").args(["--summarize", "--block-size=1024"]).arg(root))?;
+    let from = workspace::root().join(sources);
+    let into = root.join("DEBIAN");
+    for (name, mode) in [("postinst", 0o755), ("prerm", 0o755), ("postrm", 0o755), ("triggers", 0o644)] {
+        if from.join(name).exists() {
+            tree::copy(&from.join(name), &into.join(name), mode)?;
+        }
+    }
+    let control = workspace::read(&from.join("control"))?
+        .replace("@VERSION@", version)
+        .replace("@ARCHITECTURE@", super::architecture()?)
+        .replace("@KIBIBYTES@", usage.split_whitespace().next().unwrap_or_default())
+        .replace("@GLIBC@", linker::GLIBC);
+    workspace::write(&into.join("control"), control)
 }

@@ -1,6 +1,6 @@
-//! `cargo xtask package`: builds a Debian package and a tarball for other systems.
+//! `cargo xtask package`: builds a Debian package, a tarball for other systems, and the plugin for Proxmox VE.
 //!
-//! Both have the same program, which runs with any C library since [`linker::GLIBC`]. The end-to-end tests run packages
+//! The first two have the same program, which runs with any C library since [`linker::GLIBC`]. The end-to-end tests run packages
 //! of their own, whose program comes from the build of the other tests and has assertions.
 
 mod debian;
@@ -38,7 +38,7 @@ pub(crate) fn program(build: Build) -> Result<PathBuf, String> {
     }
 }
 
-/// Builds the program and both packages.
+/// Builds the program and all packages.
 pub(crate) fn run(build: Build) -> Result<(), String> {
     let built = program(build)?;
     let dir = workspace::target().join("package");
@@ -49,10 +49,13 @@ pub(crate) fn run(build: Build) -> Result<(), String> {
         Build::Release => (env!("CARGO_PKG_VERSION"), 6),
         Build::Debug => (concat!(env!("CARGO_PKG_VERSION"), "+debug"), 1),
     };
-    for package in [debian::write(&dir, &program, version, level)?, tarball(&dir, &program, version, level)?]
-    {
+    for package in [
+        debian::write(&dir, &program, version, level)?,
+        debian::write_proxmox(&dir, version, level)?,
+        tarball(&dir, &program, version, level)?,
+    ] {
         let bytes = fs::metadata(&package).map_or(0, |file| file.len());
-        println!("{} ({} MiB)", package.display(), bytes >> 20);
+        println!("{} ({} MiB)", package.display(), bytes.div_ceil(1 << 20));
     }
     Ok(())
 }

@@ -49,7 +49,7 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), String> {
 }
 
 /// Copies a file, or a directory with all that is in it.
-fn copy(from: &Path, to: &Path, mode: u32) -> Result<(), String> {
+pub(super) fn copy(from: &Path, to: &Path, mode: u32) -> Result<(), String> {
     if from.is_dir() {
         let entries: io::Result<Vec<_>> = fs::read_dir(from).and_then(Iterator::collect);
         let mut entries = entries.map_err(|error| format!("{}: {error}", from.display()))?.into_iter();

@@ -38,6 +38,7 @@ pub(crate) fn for_full_run() -> Result<(), String> {
     conda::DENY.provide()?;
     chart::provide()?;
     python::provide()?;
+    for_perl()?;
     for_end_to_end()
 }
 
@@ -60,6 +61,10 @@ pub(crate) fn may_mount() -> bool {
 
 pub(crate) fn for_benchmarks() -> Result<(), String> {
     system::provide(system::FOR_BENCHMARKS, "the benchmarks")
+}
+
+pub(crate) fn for_perl() -> Result<(), String> {
+    system::provide(system::PERL_CRITIC, "checking Perl")
 }
 
 pub(crate) fn for_counting() -> Result<(), String> {

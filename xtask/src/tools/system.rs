@@ -33,6 +33,8 @@ pub(super) const FOR_TESTS: &[Tool] = &[
     fixed("e2fsck", "e2fsprogs"),
     fixed("mkfs.xfs", "xfsprogs"),
     fixed("socat", "socat"),
+    // Every Debian has the program `perl`, but not its library.
+    fixed("prove", "perl"),
     movable("strace", "strace"),
     movable("systemd-analyze", "systemd"),
     movable("qemu-system-x86_64", "qemu-system-x86"),
@@ -66,6 +68,8 @@ pub(super) const FOR_BENCHMARKS: &[Tool] = &[
 ];
 
 pub(super) const VALGRIND: &[Tool] = &[fixed("valgrind", "valgrind"), movable("strace", "strace")];
+
+pub(super) const PERL_CRITIC: &[Tool] = &[fixed("perlcritic", "libperl-critic-perl")];
 
 pub(super) const NPM: &[Tool] = &[fixed("npm", "npm")];
 
@@ -105,7 +109,7 @@ fn advice(purpose: &str, missing: &[&Tool], reason: &str) -> String {
     format!(
         "programs for {purpose} are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
          elsewhere: install the packages that have these programs (qemu, libnbd, nbdkit, fio with its nbd \
-         engine, e2fsprogs, xfsprogs, socat, HAProxy, strace, systemd, util-linux, xz, zstd, GnuTLS's tools, Chromium and its driver, npm)",
+         engine, e2fsprogs, xfsprogs, socat, HAProxy, strace, systemd, util-linux, xz, zstd, GnuTLS's tools, Chromium and its driver, npm, Perl::Critic)",
         names(missing)
     )
 }

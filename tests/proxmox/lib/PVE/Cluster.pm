@@ -1,0 +1,18 @@
+package PVE::Cluster;
+
+# Proxmox's list of guests. As in Proxmox, a process sees changes only after cfs_update.
+
+use v5.36;
+
+my %guests;
+my %seen;
+my $has_quorum = 1;
+
+sub move_guest ($vmid, $node) { $guests{$vmid} = { node => $node }; return }
+sub set_quorum ($value) { $has_quorum = $value; return }
+
+sub cfs_update (@) { %seen = %guests; return }
+sub get_vmlist () { return { ids => \%seen } }
+sub check_cfs_quorum (@) { return $has_quorum }
+
+1;

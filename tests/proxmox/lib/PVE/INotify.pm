@@ -1,0 +1,7 @@
+package PVE::INotify;
+
+use v5.36;
+
+sub nodename () { return 'here' }
+
+1;
