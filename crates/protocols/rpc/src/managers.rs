@@ -313,9 +313,9 @@ impl Managers {
     }
 
     /// Takes a stream that was just opened.
-    pub(crate) fn watching<T>(&self, stream: Streaming<T>) -> Watch<'_, T> {
+    pub(crate) fn watching<T>(&self, stream: Streaming<T>) -> Watch<T> {
         let history_changes = Box::pin(self.inner.peers.history_changes());
-        Watch { managers: self, address: self.inner.current.get(), stream, history_changes }
+        Watch { managers: self.clone(), address: self.inner.current.get(), stream, history_changes }
     }
 
     /// Turns from a manager to the one that answers the heartbeats, which reaches the leader, or else to the next.
@@ -403,14 +403,14 @@ impl Managers {
 }
 
 /// A stream from the manager at `address`.
-pub(crate) struct Watch<'a, T> {
-    managers: &'a Managers,
+pub(crate) struct Watch<T> {
+    managers: Managers,
     address: String,
     stream: Streaming<T>,
     history_changes: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl<T> Watch<'_, T> {
+impl<T> Watch<T> {
     /// The next message. `None` when the stream has ended, or the client follows another history.
     pub(crate) async fn next(&mut self) -> Result<Option<T>, Status> {
         let message = tokio::select! {

@@ -38,7 +38,7 @@ fn one_machine_at_a_time_is_granted_maintenance() {
 
 #[test]
 fn a_machine_with_only_a_manager_takes_its_turn() {
-    let mut fleet = crate::witness::two_servers();
+    let mut fleet = witness::two_servers();
     let witness = |for_ms| v1::AnnounceMaintenanceRequest {
         name: "machine-3".to_owned(),
         for_ms,
