@@ -77,6 +77,12 @@ fn a_disk_is_taken_over_replaced_and_given_up_without_the_cluster() {
     both.sh("! put vm/disk && becomes vm/disk failed && exits 1 quoin attach vm/disk --publish");
     both.sh("exec 7<&-; quoin attach vm/disk --publish && has vm/disk");
 
+    // A plain detach goes ahead although the disk is open, and ends when it is closed.
+    both.sh(
+        "exec 7</dev/quoin/vm/disk; quoin detach vm/disk 7<&- & becomes vm/disk failed; exec 7<&-; wait $!",
+    );
+    both.sh("quoin attach vm/disk --publish && has vm/disk");
+
     both.roles.kill("gateway-a");
     both.sh("becomes vm/disk waiting && exits 4 quoin detach vm/disk --unpublish --wait=3s");
     assert!(both.sh("quoin detach vm/disk --if-attached --force-after 1s").contains("by force"));
@@ -101,6 +107,7 @@ fn a_shared_disk_outlives_the_turns_of_others_but_not_its_fence() {
     both.roles.signal("gateway-a", Signal::CONT);
     both.sh("has vm/disk");
     other.write(4096, &[2; 4096]).unwrap();
+    assert!(both.sh("exits 1 env -u QUOIN_MANAGER quoin mount vm/disk /mnt/v").contains("it is shared"));
     both.roles.quoin(&["volume", "resize", "vm/disk", "--size", "128MiB"]).ok();
     both.sh(
         "quoin devices vm/disk --min-size 128MiB && exits 4 quoin devices vm/disk --min-size 1GiB --wait=1s",

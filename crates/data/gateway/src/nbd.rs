@@ -5,7 +5,7 @@
 
 mod export;
 
-pub use export::{export_info, exported_volume, snapshot_info};
+pub use export::{SHARED_SUFFIX, export_info, exported_volume, snapshot_info};
 
 use crate::core::{ClientOperation, Reply, StatusExtent};
 use bytes::{Bytes, BytesMut};

@@ -8,7 +8,7 @@ use crate::socket::{ClientSocket, Peer};
 use crate::{Gateway, Shell, keys, snapshots, volumes};
 use bytes::BytesMut;
 use quoin_gateway::control::{OpenError, OpenErrorKind};
-use quoin_gateway::nbd::{export_info, exported_volume, snapshot_info};
+use quoin_gateway::nbd::{SHARED_SUFFIX, export_info, exported_volume, snapshot_info};
 use quoin_nbd::{
     ExportError, ExportInfo, ExportSnapshot, ExportSummary, Handshake, Limits, OpenKind, Step, TlsPolicy,
     freeze,
@@ -107,6 +107,9 @@ async fn open_if_allowed(
     if let Some(name) = export.strip_suffix(freeze::SUFFIX) {
         return take_offer(gate, export, name).await;
     }
+    if let Some(name) = export.strip_suffix(SHARED_SUFFIX) {
+        return confirm_shared(gate, export, name).await;
+    }
     let pass = gate.admit(export).await?;
     let (mut info, exported) = open(gate.gateway, export, kind, arriving).await?;
     info.read_only |= !pass.rights.writes;
@@ -129,6 +132,19 @@ async fn take_offer(
     let volume = volumes::describe(gate.gateway, name).await?;
     let info = export_info(export, volume.size_bytes, false, Some(volume.attachment));
     Ok((info, Some(Exported::Freezer(volume)), pass))
+}
+
+/// This needs no manager and takes no turn. Older gateways, which serve no shared volumes, do not know the export either.
+async fn confirm_shared(
+    gate: &Gate<'_>,
+    export: &str,
+    name: &str,
+) -> Result<(ExportInfo, Option<Exported>, Pass), OpenError> {
+    let pass = gate.admit(name).await?;
+    if !volumes::describe(gate.gateway, name).await?.is_shared {
+        return Err(OpenError::new(OpenErrorKind::Unknown, "the volume is not shared"));
+    }
+    Ok((export_info(export, 0, true, None), None, pass))
 }
 
 /// Describes an export. A volume is attached, unless the client only asks about it.

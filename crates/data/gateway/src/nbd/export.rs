@@ -7,6 +7,8 @@ use quoin_types::{BLOCK_BYTES, ClusterId};
 
 /// Added to a volume's name, this names its read-only export. No volume's name may contain it.
 const READ_ONLY_SUFFIX: &str = "+ro";
+/// Added to the name of an attached volume, this names an empty export that exists only if the volume is shared.
+pub const SHARED_SUFFIX: &str = "+shared";
 
 /// The volume or [snapshot](quoin_types::SnapshotName) that an export's name refers to, and whether it asks for
 /// reading only.

@@ -113,10 +113,10 @@ async fn remove(args: &DetachArgs, disk: &Attached) -> Result<bool, Failure> {
     if args.force {
         return detach(true).await;
     }
-    if disk.pid.is_none() && args.force_after.is_none() && !args.is_repeatable() {
-        return Err(failure(&Error::Unattended(disk.device)));
+    // These may go on to use force or to fence. A plain detach refuses only what the kernel calls busy.
+    if args.force_after.is_some() || args.is_repeatable() {
+        check_unused(disk).await?;
     }
-    check_unused(disk).await?;
     let outcome = match args.force_after.or(args.time_limit()) {
         None => Some(detach(false).await.map(drop)),
         Some(_) => Deadline::after(args.force_after).run(detach_in_child(disk)).await,

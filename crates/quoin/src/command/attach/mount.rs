@@ -2,16 +2,20 @@
 //! snapshot is mounted through a temporary clone.
 
 use super::options::DiskArgs;
+use super::publication::{WAIT_DEFAULT, keep_trying};
 use super::temporary::{self, ManagerArgs};
 use super::{background, devices, error};
 use crate::cli::Output;
 use crate::command::volume::lookup;
+use crate::command::wait::Deadline;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Args;
-use quoin_attach::Tools;
 use quoin_attach::device::{Attached, Places};
 use quoin_attach::filesystem::{self, Kind, Plan, Refusal};
+use quoin_attach::{Error, Probe, Tools};
+use quoin_gateway::nbd::SHARED_SUFFIX;
+use quoin_nbd::client::OpenError;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -88,9 +92,9 @@ async fn attach_and_mount(
         move || mount(&attached, &name, &directory, wanted, read_only)
     };
     let mounted = async {
-        if !is_checked && !is_attended {
-            // The cluster may have started while the disk waited for it.
-            check_not_shared(args).await?;
+        // A server that names no attachment has no shared volumes.
+        if !is_checked && attached.backend.origin.is_some() {
+            check_at_gateway(&attached, how).await?;
         }
         let done = tokio::task::spawn_blocking(mounting).await;
         done.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
@@ -113,14 +117,38 @@ async fn check_not_shared(args: &MountArgs) -> Result<bool, Failure> {
     let name = &args.volume;
     let Ok(client) = args.managers.client(args.output) else { return Ok(false) };
     match tokio::time::timeout(ASK_MAX, lookup::get(&client, name)).await {
-        Ok(Ok(volume)) if volume.shared => Err(Failure::failed(format!(
-            "cannot mount volume {name}: it is shared, and a filesystem is destroyed if two machines mount it"
-        ))
-        .hint(format!(
-            "mount a snapshot of it, or make it a guest's disk with `quoin attach {name} --publish`"
-        ))),
+        Ok(Ok(volume)) if volume.shared => Err(refused_as_shared(name)),
         answer => Ok(matches!(answer, Ok(Ok(_)))),
     }
+}
+
+/// The same check at a disk's gateway, which only knows the answer once the volume is attached.
+async fn check_at_gateway(disk: &Attached, how: &DiskArgs) -> Result<(), Failure> {
+    let name = &disk.backend.volume;
+    let export = format!("{name}{SHARED_SUFFIX}");
+    let ask = async || {
+        let mut answer = Probe::open(&disk.backend.gateway, &export).await;
+        if matches!(answer, Err(Error::NoGateway { .. })) {
+            // A disk keeps its first address, even if it was taken over with another.
+            answer = Probe::open(&how.options(name)?.gateway, &export).await;
+        }
+        match answer {
+            Ok(_) => Err(refused_as_shared(name)),
+            Err(Error::Open { error: OpenError::Unknown(_), .. }) => Ok(()),
+            Err(cause) => {
+                Err(Failure::unavailable(format!("cannot tell whether volume {name} is shared: {cause}"))
+                    .hint("`quoin devices` shows whether its disk works"))
+            }
+        }
+    };
+    keep_trying(Deadline::after(how.wait.unwrap_or(Some(WAIT_DEFAULT))), ask).await
+}
+
+fn refused_as_shared(name: &str) -> Failure {
+    Failure::failed(format!(
+        "cannot mount volume {name}: it is shared, and a filesystem is destroyed if two machines mount it"
+    ))
+    .hint(format!("mount a snapshot of it, or make it a guest's disk with `quoin attach {name} --publish`"))
 }
 
 /// Returns the filesystem, and whether it was created.
