@@ -15,7 +15,10 @@ use quoin_types::limits::VOLUME_BYTES_MAX;
 /// # Errors
 /// No volume can have that many copies, or the one that is to grow does not exist.
 pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
-    let replicas = replicas_or_default(request.replicas);
+    let replicas = match request.replicas {
+        0 if view.state.is_pair_with_witness() => 2,
+        given => replicas_or_default(given),
+    };
     rules::check_replicas(replicas)?;
     let grown = request.volume.as_ref().map(|volume| referred_to(view.state, Some(volume))).transpose()?;
     let (wanted, candidates) =

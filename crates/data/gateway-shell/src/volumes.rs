@@ -134,12 +134,15 @@ pub(super) async fn open(
     }
 }
 
-/// The ids and names of all volumes that clients can use.
-pub(super) async fn list(shell: &Shell) -> Result<Vec<(VolumeId, String)>, OpenError> {
+/// The ids and names of the volumes that are ready, and that a front end `serves`.
+pub(super) async fn list(
+    shell: &Shell,
+    serves: fn(&v1::Volume) -> bool,
+) -> Result<Vec<(VolumeId, String)>, OpenError> {
     let (mut names, request) =
         (Vec::new(), v1::ListVolumesRequest { without_segments: true, ..Default::default() });
     let take = |volume: v1::Volume| {
-        if volume.state() == v1::VolumeState::Ready {
+        if volume.state() == v1::VolumeState::Ready && serves(&volume) {
             names.push((VolumeId(volume.id), volume.name));
         }
     };

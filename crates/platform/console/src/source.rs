@@ -281,7 +281,7 @@ impl Source {
     pub(crate) async fn space(&self) -> Known<(v1::Quotas, v1::Capacity)> {
         let quotas =
             self.ask(v1::GetQuotasRequest {}, |mut to, request| async move { to.get_quotas(request).await });
-        let request = v1::GetCapacityRequest { replicas: 3, ..Default::default() };
+        let request = v1::GetCapacityRequest::default();
         let capacity = self.ask(request, |mut to, request| async move { to.get_capacity(request).await });
         self.space.get(&(), || async { Ok((quotas.await?, capacity.await?)) }).await
     }

@@ -19,8 +19,9 @@ const PLACE_KEPT: Duration = Duration::from_secs(2);
 const TIME_TO_YIELD: Duration = Duration::from_secs(5);
 /// The same if its reports lack the volume. It has let go or restarted, and only its `Detach` may still come.
 const TIME_TO_DETACH: Duration = Duration::from_secs(1);
-/// For how long a gateway that did not yield comes after all others.
-const PENALTY: Duration = Duration::from_secs(30);
+/// For how long a gateway comes after all others, by how often it has not yielded. The first time is free, because a
+/// running guest may be behind it, while the others only have idle connections.
+const PENALTIES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(30)];
 /// The longest that a gateway waits for a snapshot or a fence. The holder may be stuck, and the next turn does them, too.
 const WORK_AWAITED: Duration = Duration::from_secs(5);
 /// The shortest turn while copies are changed or filled. Each step needs a report from the present epoch.
@@ -53,8 +54,8 @@ struct Queue {
     askers: Vec<Asker>,
     /// The attachment that was told to yield, and when.
     told_to_yield: Option<(Epoch, ClusterTime)>,
-    /// When gateways lost a turn because they did not yield.
-    penalties: BTreeMap<GatewayId, ClusterTime>,
+    /// The gateways that lost a turn in the last minute because they did not yield.
+    penalties: BTreeMap<GatewayId, Penalty>,
     /// When the turns of the last minute began.
     began: VecDeque<ClusterTime>,
 }
@@ -64,6 +65,13 @@ struct Asker {
     gateway: GatewayId,
     first_at: ClusterTime,
     last_at: ClusterTime,
+}
+
+#[derive(Debug)]
+struct Penalty {
+    since: ClusterTime,
+    /// An index into [`PENALTIES`].
+    level: usize,
 }
 
 impl Duty for Turns {
@@ -126,7 +134,7 @@ impl Queue {
     fn tidy(&mut self, volume: &Volume, now: ClusterTime) {
         self.askers
             .retain(|asker| now.since(asker.last_at) < PLACE_KEPT && volume.access.admits(&asker.gateway));
-        self.penalties.retain(|_, at| now.since(*at) < PENALTY);
+        self.penalties.retain(|_, penalty| now.since(penalty.since) < MINUTE);
         self.began.retain(|at| now.since(*at) < MINUTE);
     }
 
@@ -169,11 +177,12 @@ impl Queue {
         Verdict::Name
     }
 
-    /// Who is to be served next. T3: one that did not yield waits as long as anybody else wants the volume.
+    /// Who is to be served next. T3: one with a penalty waits as long as anybody else wants the volume.
     fn first(&self, live: &Live, volume: &Volume) -> Option<&GatewayId> {
         let all = || self.askers.iter().map(|asker| &asker.gateway);
+        let is_over = |penalty: &Penalty| live.now().since(penalty.since) >= PENALTIES[penalty.level];
         all()
-            .find(|gateway| !self.penalties.contains_key(*gateway))
+            .find(|gateway| self.penalties.get(*gateway).is_none_or(is_over))
             .or_else(|| all().find(|gateway| live.in_use(volume, Some(*gateway)).is_none()))
     }
 
@@ -192,7 +201,9 @@ impl Queue {
         }
         if holds_on {
             mark!("turns.not_yielded_in_time");
-            self.penalties.insert(holder.gateway.clone(), live.now());
+            let last = self.penalties.get(&holder.gateway);
+            let level = last.map_or(0, |last| (last.level + 1).min(PENALTIES.len() - 1));
+            self.penalties.insert(holder.gateway.clone(), Penalty { since: live.now(), level });
         }
         Verdict::Attach
     }

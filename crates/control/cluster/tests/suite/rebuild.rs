@@ -122,6 +122,17 @@ fn policies_come_back_unless_they_make_no_sense_and_snapshots_remember_theirs() 
 }
 
 #[test]
+fn a_shared_volume_comes_back_shared_and_unpublished() {
+    let mut disks = disks(1, 1);
+    let described = &mut newest(&mut disks[0]).volumes[0];
+    described.shared = true;
+    described.guarded = true;
+    let state = State::decode(&rebuild(&disks, 0).unwrap().state.encode()).unwrap();
+    let volume = state.volume_named("db").unwrap();
+    assert!(volume.settings.shared && volume.access == Access::Guarded);
+}
+
+#[test]
 fn the_missing_one_of_two_copies_may_have_been_allowed_to_go_on_alone() {
     let disks = disks(2, 2);
     assert_eq!(found(&disks), ["db 1 Whole"]);

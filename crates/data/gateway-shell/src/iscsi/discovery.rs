@@ -54,7 +54,7 @@ async fn targets(shell: &Shell, applicant: &Applicant, wanted: &Wanted) -> Vec<T
     loop {
         let has_names = shell.control.borrow().naming().is_some();
         if has_names
-            && let Ok(volumes) = volumes::list(shell).await
+            && let Ok(volumes) = volumes::list(shell, |volume| !volume.shared).await
             && let Some(targets) =
                 shell.control.borrow().discover(applicant, wanted, &shell.iscsi.rules(), &volumes)
         {

@@ -105,7 +105,8 @@ impl Gate<'_> {
     /// The names of the volumes that the client may use.
     pub(super) async fn list(&self) -> Result<Vec<String>, OpenError> {
         let shell = &self.gateway.shell;
-        let mut names: Vec<String> = volumes::list(shell).await?.into_iter().map(|(_, name)| name).collect();
+        let mut names: Vec<String> =
+            volumes::list(shell, |_| true).await?.into_iter().map(|(_, name)| name).collect();
         if let Some(access) = &self.gateway.nbd_access {
             let (rules, client) = (access.current_rules(&shell.metrics), self.client());
             names.retain(|name| rules.grant(&client, name).is_some());

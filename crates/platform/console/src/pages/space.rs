@@ -47,9 +47,12 @@ pub(super) fn bar(status: &ClusterStatus) -> Part {
 
 fn largest_volume(capacity: &Capacity) -> String {
     match capacity.bytes {
-        0 => sentence(&format!("There is no room for a new volume with three copies: {}", capacity.limit)),
+        0 => sentence(&format!("There is no room for a new volume: {}", capacity.limit)),
         bytes => {
-            format!("A new volume with three copies could hold {}, if no other volume grows.", Size(bytes))
+            format!(
+                "A new volume with the default number of copies could hold {}, if no other volume grows.",
+                Size(bytes)
+            )
         }
     }
 }

@@ -5,6 +5,7 @@ use super::{ask, lists};
 use crate::Access;
 use crate::v1::*;
 use quoin_api::v1 as api;
+use quoin_cluster::rules;
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
 use tonic::Result;
@@ -47,7 +48,7 @@ pub async fn claim_obstacle(
 /// nobody would see the error from `CreateVolume`.
 fn of_class(parameters: &BTreeMap<String, String>) -> api::GetCapacityRequest {
     let wanted = Parameters::read(parameters, &BTreeMap::new()).unwrap_or_default();
-    let (replicas, placement) = (wanted.replicas.unwrap_or_default(), wanted.placement);
+    let (replicas, placement) = (wanted.replicas.unwrap_or(rules::REPLICAS_DEFAULT), wanted.placement);
     api::GetCapacityRequest { replicas, placement, name: NAME_PREFIX.to_owned(), volume: None }
 }
 

@@ -559,3 +559,25 @@ fn after_a_salvage_or_a_recovery_a_standby_does_not_trust_its_contents() {
     until_reached(&mut site, "copy", "monday");
     assert_eq!(snapshots(&site, "copy"), ["before", "standby"]);
 }
+
+#[test]
+fn restores_and_standbys_of_a_shared_volume_are_shared_and_guarded() {
+    let mut site = with_backup(1);
+    let mut first = to_new(&site, "vm");
+    first.volume.as_mut().unwrap().shared = true;
+    pinning(&mut site, first).unwrap();
+    crate::restores::fill(&mut site, "vm");
+    site.series.volume = named(&site.fleet, "vm").id;
+    let job = site.back_up("vm", "monday");
+    assert_eq!(site.finish(&[0], job).stage, JobStage::Done);
+
+    let restore = to_new(&site, "new");
+    pinning(&mut site, restore).unwrap();
+    let restore = Some(to_new(&site, "copy"));
+    pinning(&mut site, v1::CreateStandbyRequest { restore }).unwrap();
+    until_reached(&mut site, "copy", "monday");
+    for name in ["vm", "new", "copy"] {
+        let volume = named(&site.fleet, name);
+        assert!(volume.settings.shared && volume.access == quoin_cluster::Access::Guarded, "{name}");
+    }
+}

@@ -6,6 +6,7 @@ use crate::publications::{publish, volume};
 use crate::*;
 use quoin_cluster::commands::{FinishSharedFence, MarkLossy, apply};
 use quoin_cluster::{Access, Command, State, Volume};
+use quoin_cluster_manager::watch::NodeWatch;
 use quoin_fleet::Life;
 use quoin_types::{GatewayId, VolumeId};
 
@@ -103,12 +104,17 @@ fn a_successor_keeps_its_place_under_a_new_leader_but_only_while_it_asks() {
 }
 
 #[test]
-fn a_gateway_that_does_not_yield_loses_its_turn_and_waits_while_others_want_one() {
+fn a_gateway_that_does_not_yield_loses_its_turn_and_waits_longer_each_time() {
     let mut fleet = sharing(LAYOUT);
-    assert_eq!(seconds_until_turn(&mut fleet, 2), 5);
-    assert!((34..=35).contains(&seconds_until_turn(&mut fleet, 1)));
+    for penalty in [0, 10, 30, 30] {
+        assert_eq!(seconds_until_turn(&mut fleet, 2), 5);
+        let lost_at = fleet.managers.now();
+        pass_to(&mut fleet, 1);
+        assert_eq!(fleet.managers.now().since(lost_at).as_secs(), penalty);
+    }
+    seconds_until_turn(&mut fleet, 2);
     let_go(&mut fleet);
-    assert!(asks(&mut fleet, 2), "nobody else wants it");
+    assert!(asks(&mut fleet, 1), "nobody else wants it");
     assert_eq!(runs(&fleet), [Some(1), Some(2), None]);
 }
 
@@ -252,6 +258,15 @@ fn a_local_copy_only_follows_a_turn_that_lasts() {
     publish(&mut fleet, 1, far).unwrap();
     assert!(asks(&mut fleet, far as usize));
     assert!(fleet.until(2 * MINUTE, |fleet| vm(fleet).is_changing()) >= 29 * SECOND);
+}
+
+#[test]
+fn catalogs_say_that_a_volume_is_shared_but_not_with_whom() {
+    let fleet = sharing(LAYOUT);
+    let copy = vm(&fleet).segments[0].voters().next().map(|voter| (voter.node, voter.disk));
+    let (node, disk) = copy.unwrap();
+    let described = NodeWatch::new(node, disk, true).next(&fleet.state()).unwrap().volumes.remove(0);
+    assert!(described.shared && described.guarded && described.all_publications().is_empty());
 }
 
 #[test]

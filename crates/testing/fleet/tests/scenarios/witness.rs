@@ -38,6 +38,10 @@ fn beside_a_witness_one_of_two_copies_may_go_on_alone() {
     fleet.until(MINUTE, is_at_rest);
     assert_eq!(fleet.status(true).verdict.unwrap().condition(), v1::Condition::Safe);
     assert_eq!(created(&mut fleet, "strict", 2).unwrap(), (2, None));
+    for (replicas, has_room) in [(0, true), (3, false)] {
+        let capacity = fleet.call(v1::GetCapacityRequest { replicas, ..Default::default() }).unwrap();
+        assert_eq!(capacity.bytes > 0, has_room);
+    }
 
     assert!(admit(&mut fleet, &witness, "machine-3", "storage-node/machine-3-sdb").is_err());
     let without_manager = v1::JoinRequest { as_witness: true, ..asking(1, "late", 11) };
