@@ -37,11 +37,12 @@ END
 # Unlike in the manual, nothing powers a lost server off, so that only Quoin keeps it from writing. `on-fail` keeps it
 # from taking the volume back.
 cat >/var/lib/pacemaker/cib/cib.xml <<END
-<cib validate-with="pacemaker-3.0" admin_epoch="0" epoch="1" num_updates="0">
+<cib validate-with="none" admin_epoch="0" epoch="1" num_updates="0">
   <configuration>
     <crm_config>
       <cluster_property_set id="options">
         <nvpair id="fencing" name="stonith-enabled" value="false"/>
+        <nvpair id="load" name="load-threshold" value="1000%"/>
         <nvpair id="election" name="dc-deadtime" value="5s"/>
       </cluster_property_set>
     </crm_config>

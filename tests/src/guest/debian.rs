@@ -10,6 +10,7 @@ pub(super) const MODULES: [&str; 4] = ["virtio_blk", "dm-mod", "nfsv4", "veth"];
 
 /// The part of `/init` that moves to the disk, and continues there with `/main`.
 pub(super) const SWITCH: &str = r"
+echo 0 >/proc/sys/kernel/randomize_va_space # or the emulator translates a program anew at every start
 insmod /modules/virtio_blk.ko; mount -t ext4 -o noatime,noinit_itable /dev/vda /mnt
 mkdir -p /mnt/lib/modules /run/lock /dev/shm; mount -t tmpfs shm /dev/shm; ln -s /proc/self/fd /dev/fd
 ln -s fd/0 /dev/stdin; ln -s fd/1 /dev/stdout; ln -s fd/2 /dev/stderr
