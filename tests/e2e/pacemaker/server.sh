@@ -7,6 +7,8 @@ other=192.0.2.$((3 - N))
 programs=$(echo /usr/lib/postgresql/*/bin)
 mkdir -p /srv/db
 install -d -o postgres /run/postgresql
+# Otherwise both would have nearly the same pids, and the pid file that one leaves could name a process of the other.
+echo ${N}0000 >/proc/sys/kernel/ns_last_pid
 
 # A busy host can hold a guest up for seconds, which must not look like a failure.
 cat >/etc/corosync/corosync.conf <<END
