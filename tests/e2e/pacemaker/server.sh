@@ -7,6 +7,8 @@ other=192.0.2.$((3 - N))
 programs=$(echo /usr/lib/postgresql/*/bin)
 mkdir -p /srv/db
 install -d -o postgres /run/postgresql
+# Otherwise both would have nearly the same pids, and the pid file that one leaves could name a process of the other.
+echo ${N}0000 >/proc/sys/kernel/ns_last_pid
 
 # A busy host can hold a guest up for seconds, which must not look like a failure.
 cat >/etc/corosync/corosync.conf <<END
@@ -37,11 +39,12 @@ END
 # Unlike in the manual, nothing powers a lost server off, so that only Quoin keeps it from writing. `on-fail` keeps it
 # from taking the volume back.
 cat >/var/lib/pacemaker/cib/cib.xml <<END
-<cib validate-with="pacemaker-3.0" admin_epoch="0" epoch="1" num_updates="0">
+<cib validate-with="none" admin_epoch="0" epoch="1" num_updates="0">
   <configuration>
     <crm_config>
       <cluster_property_set id="options">
         <nvpair id="fencing" name="stonith-enabled" value="false"/>
+        <nvpair id="load" name="load-threshold" value="1000%"/>
         <nvpair id="election" name="dc-deadtime" value="5s"/>
       </cluster_property_set>
     </crm_config>
