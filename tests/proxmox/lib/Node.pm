@@ -10,7 +10,10 @@ use PVE::Storage::Custom::QuoinPlugin;
 use Symbol qw(qualify_to_ref);
 use Test::More;
 
-our @EXPORT_OK = qw(call config create failure killed_after plugin publish published quoin sh show snapshots warned);
+our @EXPORT_OK = qw(
+    call config create failure get killed_after opened path plugin publish published put quoin sh show snapshots
+    start_daemon warned
+);
 our %EXPORT_TAGS = (all => \@EXPORT_OK);
 
 BAIL_OUT('the tests need taint mode') if !${^TAINT};
@@ -80,6 +83,23 @@ sub sh ($script) {
     my ($status, $output, $errors) = run(60, 'sh', '-ec', $script);
     die "$script: $errors\n" if $status;
     return $output;
+}
+
+sub start_daemon () {
+    return sh('quoin attach-daemon >/dev/console 2>&1 & until quoin attach-daemon --check; do :; done');
+}
+
+sub path ($name, $snapshot = undef) { return scalar plugin->path(config, $name, 'fast', $snapshot) }
+
+sub put ($name, $word) {
+    return sh("printf $word | dd conv=fsync,nocreat of=" . call(map_volume => $name));
+}
+
+sub get (@image) { return sh('head -c 3 ' . call(map_volume => @image)) }
+
+sub opened ($mode, $path) {
+    open my $handle, $mode, $path or die "$path: $!\n";
+    return $handle;
 }
 
 sub show ($name) { return quoin(qw(volume show), "fast/$name") }
