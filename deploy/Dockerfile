@@ -1,8 +1,9 @@
 # From the repository's root:
 #
 #   docker build -f deploy/Dockerfile -t localhost/quoin:0.4.0 .
+#   docker build -f deploy/Dockerfile -t localhost/quoin-nfs:1 --target nfs .     (only for shares)
 #
-# The image has the same files as that of `cargo xtask image`. The tools come from Debian 12, because newer versions
+# The images have the same files as those of `cargo xtask image`. The tools come from Debian 12, because newer versions
 # of mkfs turn on features that older kernels cannot mount.
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends python3-pip
@@ -11,6 +12,11 @@ COPY . .
 # For `quoin --version`.
 ARG QUOIN_COMMIT
 RUN cargo xtask image
+
+FROM scratch AS nfs
+COPY --from=build /src/target/image/nfs-files/ /
+ENV PATH=/usr/bin
+ENTRYPOINT ["/usr/bin/serve-share"]
 
 FROM scratch
 COPY --from=build /src/target/image/files/ /

@@ -53,7 +53,7 @@ enum Task {
     Tools,
     /// Build a Debian package and a tarball in target/package
     Package(BuildOptions),
-    /// Build the container image as an OCI archive in target/image
+    /// Build the container images as OCI archives in target/image
     Image(BuildOptions),
     /// Check the Helm chart, its alerts and its dashboard
     Chart,

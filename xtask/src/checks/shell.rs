@@ -3,11 +3,12 @@
 use crate::tools::python;
 use crate::workspace;
 
-const SCRIPTS: [&str; 4] = [
+const SCRIPTS: [&str; 5] = [
     "deploy/faults/quoin-faults-kubectl",
     "deploy/faults/quoin-faults-ssh",
     "deploy/helm/kubectl-quoin",
     "deploy/helm/kubectl-quoin-drill",
+    "deploy/nfs/serve-share",
 ];
 
 pub(crate) fn run() -> Result<(), String> {

@@ -2,7 +2,7 @@
 //!
 //! The archive contains no times and no owners, so the same files give the same digest.
 
-use super::{ENTRYPOINT, REPOSITORY, USER};
+use super::REGISTRY;
 use crate::workspace::{self, at};
 use serde_json::{Value, json};
 use std::fs;
@@ -11,18 +11,33 @@ use std::process::Command;
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
+/// What an image is called, and how it runs.
+pub(super) struct Settings {
+    pub(super) name: &'static str,
+    pub(super) title: &'static str,
+    pub(super) tag: &'static str,
+    pub(super) user: &'static str,
+    pub(super) entrypoint: &'static str,
+}
+
+impl Settings {
+    pub(super) fn reference(&self) -> String {
+        format!("{REGISTRY}/{}:{}", self.name, self.tag)
+    }
+}
+
 /// Writes the `archive` with the files below `root`. Its content is put together in `layout`.
-pub(super) fn write(root: &Path, tag: &str, layout: &Path, archive: &Path) -> Result<(), String> {
+pub(super) fn write(root: &Path, settings: &Settings, layout: &Path, archive: &Path) -> Result<(), String> {
     workspace::empty_dir(&layout.join("blobs/sha256"))?;
     let plain = layout.join("layer");
     tar(root, &["."], &plain)?;
-    let config = config(tag, &workspace::sha256(&plain)?)?;
+    let config = config(settings, &workspace::sha256(&plain)?)?;
     workspace::run(Command::new("gzip").arg("--no-name").arg(&plain))?;
     let layer = add_blob(layout, "layer.gz", "application/vnd.oci.image.layer.v1.tar+gzip")?;
     let config = add_json(layout, &config, "application/vnd.oci.image.config.v1+json")?;
     let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer]});
     let mut manifest = add_json(layout, &manifest, MANIFEST)?;
-    let name = format!("{REPOSITORY}:{tag}");
+    let name = settings.reference();
     manifest["annotations"] =
         json!({"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name});
     let files = [
@@ -35,15 +50,18 @@ pub(super) fn write(root: &Path, tag: &str, layout: &Path, archive: &Path) -> Re
     tar(layout, &[&files.map(|(name, _)| name)[..], &["blobs"]].concat(), archive)
 }
 
-fn config(tag: &str, layer_sha256: &str) -> Result<Value, String> {
+fn config(settings: &Settings, layer_sha256: &str) -> Result<Value, String> {
     Ok(json!({
         "architecture": crate::package::architecture()?,
         "os": "linux",
         "config": {
-            "User": USER,
+            "User": settings.user,
             "Env": ["PATH=/usr/bin"],
-            "Entrypoint": [ENTRYPOINT],
-            "Labels": {"org.opencontainers.image.title": "Quoin", "org.opencontainers.image.version": tag},
+            "Entrypoint": [settings.entrypoint],
+            "Labels": {
+                "org.opencontainers.image.title": settings.title,
+                "org.opencontainers.image.version": settings.tag,
+            },
         },
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{layer_sha256}")]},
         "history": [{"created_by": "cargo xtask image"}],
