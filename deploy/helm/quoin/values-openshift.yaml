@@ -1,3 +1,3 @@
-# The two DaemonSets may use the SCC `privileged`. OpenShift chooses the user and the group of all other pods.
+# The DaemonSets and shares may use the SCC `privileged`. OpenShift chooses the user and the group of all other pods.
 openshift:
   enabled: true

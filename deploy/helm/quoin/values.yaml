@@ -139,6 +139,27 @@ storageClass:
   # Encrypts their volumes with the key of this name in encryption.secret.
   encrypt: ""
 
+# NFS servers for ReadWriteMany claims, by their names. Each gets the StorageClass quoin-NAME, which needs
+# csi-driver-nfs. See docs/operations/shares.md. For example:
+#   files:
+#     # For all of its claims together. It can grow, but not shrink.
+#     size: 200Gi
+#     # The addresses or networks from which the nodes connect. They can read and write every claim of the share.
+#     clients: [192.0.2.0/24]
+#     # The rest is optional. The class of the share's own volume needs ext4, and cannot be changed later.
+#     class: quoin-retain
+#     priorityClassName: system-cluster-critical
+#     nodeSelector: {}
+#     tolerations: []
+#     resources:
+#       requests: {cpu: 100m, memory: 256Mi}
+shares: {}
+shareImage:
+  # Empty: image.repository with -nfs at its end.
+  repository: ""
+  # Empty: the tag that `cargo xtask image` gives it, which changes only with this image.
+  tag: ""
+
 # See docs/operations/encryption.md.
 encryption:
   # A Secret of yours in the release's namespace, with an entry for each key. Only the gateways mount it.

@@ -61,6 +61,9 @@ policies:
   nightly:
     {every: 24h, at: "02:00", keep: "daily=14,monthly=12", prefix: pvc-, repository: offsite, checkEvery: 7d, checkSample: 2%,
      drillEvery: 30d, firstAfter: 2h, keepDeleted: 30d}
+shares:
+  files: {size: 200Gi, clients: ["2001:db8::/64"], class: with-ext4}
+shareImage: {repository: "registry.example.net:5000/team/nfs", tag: "1.10"}
 clusterName: production
 console:
   enabled: true

@@ -6,6 +6,7 @@ mod identity;
 mod manual;
 mod monitoring;
 mod pods;
+pub(crate) mod shares;
 mod values;
 
 use crate::package::{self, Build};
@@ -36,6 +37,7 @@ pub(crate) fn check(program: &Path) -> Result<(), String> {
     let scratch = workspace::target().join("chart");
     workspace::empty_dir(&scratch)?;
     let mut results = vec![values::check(&scratch), identity::check_rendering(), monitoring::check(&scratch)];
+    results.push(shares::check_values());
     for file in values_files()? {
         results.push(check_values_file(&file, program, &scratch).map_err(at(&file)));
     }
@@ -86,6 +88,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
         accepted += commands::check(workload, program, &config, &ca).map_err(named)?;
     }
     pods::check_metrics(&objects)?;
+    shares::check(&objects)?;
     identity::check(&objects)?;
     backups::check_secrets(&objects)?;
     backups::check_classes(&objects)?;

@@ -1,6 +1,6 @@
 //! Checks what schemas cannot: that the names in a workload refer to something, and that it can be upgraded safely.
 
-use super::{ensure, items, text};
+use super::{ensure, items, shares, text};
 use serde_json::{Value, json};
 
 pub(super) const PROBES: [&str; 3] = ["startupProbe", "livenessProbe", "readinessProbe"];
@@ -24,6 +24,9 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
     if workload["kind"] == "DaemonSet" {
         return ensure(pod["tolerations"] == json!([{"operator": "Exists"}]), "a taint can evict its pods");
     }
+    if shares::is_server(workload) {
+        return shares::check_server(workload);
+    }
     let is_restricted = pod["securityContext"]["runAsNonRoot"] == true
         && pod["securityContext"]["seccompProfile"]["type"] == "RuntimeDefault"
         && items(&pod["volumes"]).all(|volume| volume["hostPath"].is_null())
@@ -31,7 +34,7 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
             security["allowPrivilegeEscalation"] == false
                 && security["capabilities"] == json!({"drop": ["ALL"]})
         });
-    ensure(is_restricted, "only DaemonSets may need more than the security level `restricted`")
+    ensure(is_restricted, "only DaemonSets and shares may need more than the security level `restricted`")
 }
 
 /// Whether a container copes with a shutdown of its own machine, and with the loss of the API server.
@@ -86,7 +89,9 @@ pub(super) fn check_defaults(objects: &[Value]) -> Result<(), String> {
 
 /// Checks that the NetworkPolicy, if there is one, lets Prometheus reach every admin port.
 pub(super) fn check_metrics(objects: &[Value]) -> Result<(), String> {
-    let Some(policy) = objects.iter().find(|object| object["kind"] == "NetworkPolicy") else { return Ok(()) };
+    let Some(policy) = objects.iter().find(|object| object["metadata"]["name"] == "quoin-network") else {
+        return Ok(());
+    };
     let open: Vec<_> = items(&policy["spec"]["ingress"]).flat_map(|rule| items(&rule["ports"])).collect();
     let ports = objects.iter().flat_map(containers).flat_map(|container| items(&container["ports"]));
     for port in ports.filter(|port| text(&port["name"]).ends_with("admin")).map(|port| &port["containerPort"])

@@ -2,7 +2,8 @@
 {{- $secure := include "quoin.secure" . }}
 {{- /* The managers give a pod its role by the name of its account, so drills cannot share the gateways'. */}}
 {{- $drill := ternary (list) (list "drill") (empty $secure) }}
-{{- range concat (list "manager" "storage" "controller" "node" "attach") $drill }}
+{{- $share := ternary (list) (list "share") (include "quoin.shares" . | fromJson | empty) }}
+{{- range concat (list "manager" "storage" "controller" "node" "attach") $drill $share }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -131,7 +132,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: quoin-manager}
 subjects: [{kind: ServiceAccount, name: quoin-manager, namespace: {{ $namespace }}}]
 {{- end }}
 {{- if .Values.openshift.enabled }}
-{{- $constraints := dict "privileged" (concat (list "node" "attach") $drill) }}
+{{- $constraints := dict "privileged" (concat (list "node" "attach") $drill $share) }}
 {{- if .Values.hostNetwork }}
   {{- $_ := set $constraints "hostnetwork-v2" (list "manager" "storage" "mover") }}
 {{- end }}
