@@ -63,6 +63,7 @@ mod rotation;
 mod salvage;
 mod segments;
 mod shared_memory;
+mod shares;
 mod shutdown;
 mod slow;
 mod snapshot_reads;

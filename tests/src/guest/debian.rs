@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 /// Loaded on demand.
-pub(super) const MODULES: [&str; 4] = ["virtio_blk", "dm-mod", "nfsv4", "veth"];
+pub(super) const MODULES: [&str; 5] = ["virtio_blk", "dm-mod", "loop", "nfsv4", "veth"];
 
 /// The part of `/init` that moves to the disk, and continues there with `/main`.
 pub(super) const SWITCH: &str = r"

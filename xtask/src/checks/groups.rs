@@ -22,6 +22,8 @@ pub(crate) enum Group {
     Attach,
     /// The CSI node plugin, in a guest
     CsiNode,
+    /// Failovers of a share's NFS server, in a guest
+    Shares,
     /// The package and its units, in containers with systemd
     Machines,
     /// PostgreSQL on clones and restored volumes
@@ -35,7 +37,7 @@ pub(crate) enum Group {
 impl Group {
     /// Whether its guests boot a whole Debian system.
     pub(super) const fn needs_debian_guest(self) -> bool {
-        matches!(self, Self::Pacemaker)
+        matches!(self, Self::Pacemaker | Self::Shares)
     }
 
     /// A regular expression for how the names of its end-to-end tests begin.
@@ -46,6 +48,7 @@ impl Group {
             Self::Browser => Some("console::(actions::|screens::|shared::it_serves_https)"),
             Self::Attach => Some("attach::|guest::|shutdown::|backups::drill::the_manuals_check"),
             Self::CsiNode => Some("csi_node::"),
+            Self::Shares => Some("shares::"),
             Self::Machines => Some("machines::"),
             Self::Postgres => Some("postgres::"),
             Self::Pacemaker => Some("pacemaker::"),

@@ -102,6 +102,9 @@ fn test(selection: &Selection) -> Outcome {
         let chart = || check("chart with the last release", || chart::check_older(&released::program()));
         outcome = outcome.and(check("build of the releases", released::build).and_then(chart));
     }
+    if selection.has(Group::Shares) {
+        outcome = outcome.and(check("server for shares", chart::shares::pack_for_tests));
+    }
     if selection.has(Group::Machines) {
         outcome = outcome.and(check("system for containers", tools::machines::provide));
     }

@@ -1,0 +1,80 @@
+//! Shares: the files of the image `quoin-nfs`, with the chart's configuration, capabilities and mount options, serve
+//! Linux's NFS client. The steps are functions in `guest.sh`.
+
+use crate::PATIENCE;
+use quoin_e2e::guest::{Guest, HOST, RECENT};
+use quoin_e2e::target;
+use std::fs::File;
+use std::io;
+use std::net::TcpListener;
+use std::thread;
+
+/// Boots a guest in which one client holds a lock and writes, and another one wants that lock.
+fn boot(kernel: (u32, u32)) -> Guest {
+    let mut pod = File::open(target().join("quoin-share/pod.tar"))
+        .expect("the server's files, which `cargo xtask test --group shares` packs");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || io::copy(&mut pod, &mut listener.accept()?.0));
+    let steps = include_str!("guest.sh");
+    let script = format!("{steps}mkdir /pod; socat -u TCP:{HOST}:{port} - | tar -x -C /pod; prepare\n");
+    let mut guest = Guest::boot_debian(kernel, &script);
+    step(&mut guest, "move && start && connect $WRITER");
+    step(&mut guest, "start_writer && writes && start_rival && rival_is_refused");
+    guest
+}
+
+#[track_caller]
+fn step(guest: &mut Guest, command: &str) -> String {
+    attempt(guest, command).expect(command)
+}
+
+/// A step may have to wait for a timeout and then for the grace period.
+#[track_caller]
+fn attempt(guest: &mut Guest, command: &str) -> Result<String, String> {
+    guest.run(command, PATIENCE * 3)
+}
+
+#[test]
+fn records_and_locks_survive_a_silent_death_and_a_move_to_the_clients_own_node() {
+    let guest = &mut boot((0, 0));
+    step(guest, "crash && move && silence_old_connection && start && connect $WRITER");
+    step(guest, "writes && rival_is_refused");
+    step(guest, "stop && move && start && connect $GATEWAY");
+    step(guest, "writes && rival_is_refused && finish");
+}
+
+#[test]
+fn a_client_keeps_its_lock_if_servers_die_before_it_has_reclaimed() {
+    let guest = &mut boot(RECENT);
+    // Ganesha by itself remembers a client for two starts.
+    for _ in 0..3 {
+        step(guest, "crash && move && start");
+    }
+    step(guest, "connect $WRITER && writes && rival_is_refused && finish");
+}
+
+/// This shows that the other tests can fail.
+#[test]
+fn without_the_list_of_clients_on_the_volume_the_writer_gets_an_error() {
+    let guest = &mut boot((0, 0));
+    step(guest, "crash && move && rm -r /pod/files/share/clients && start && connect $WRITER");
+    let error = attempt(guest, "writes").unwrap_err();
+    assert!(error.contains("Input/output error"), "{error}");
+}
+
+#[test]
+fn only_named_clients_get_in_and_what_they_change_is_durable_without_a_sync() {
+    let guest = &mut boot((0, 0));
+    let error = attempt(guest, "mount_as stranger 203.0.113.1").unwrap_err();
+    assert!(error.contains("Operation not permitted"), "{error}");
+    // The writer's syncs would make everything else durable too.
+    step(guest, "finish");
+    // Kubelet does this for a pod's fsGroup.
+    step(guest, "mkdir /writer/claim && chgrp 2000 /writer/claim && chmod 2770 /writer/claim");
+    let user = "setpriv --reuid=1000 --regid=1000";
+    attempt(guest, &format!("{user} --clear-groups touch /writer/claim/new")).unwrap_err();
+    let changes = "cd /writer/claim; echo long >new; mv new kept; truncate --size=2 kept";
+    step(guest, &format!("{user} --groups=2000 sh -ec '{changes}' && crash && move"));
+    assert_eq!(step(guest, "stat --format='%u:%g %s' /pod/files/share/export/claim/kept"), "1000:2000 2");
+}
