@@ -67,6 +67,7 @@ mod salvage;
 mod segments;
 mod shared_memory;
 mod shared_volumes;
+mod shares;
 mod shutdown;
 mod slow;
 mod snapshot_reads;

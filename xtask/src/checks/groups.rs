@@ -27,6 +27,8 @@ pub(crate) enum Group {
     CsiNode,
     /// The plugin for Proxmox VE with devices, udev and LVM, in a guest
     Proxmox,
+    /// Failovers of a share's NFS server, in a guest
+    Shares,
     /// The package and its units, in containers with systemd
     Machines,
     /// PostgreSQL on clones and restored volumes
@@ -40,7 +42,8 @@ pub(crate) enum Group {
 impl Group {
     /// Whether its guests boot a whole Debian system.
     pub(super) const fn needs_debian_guest(self) -> bool {
-        matches!(self, Self::Attach | Self::Migration | Self::Pacemaker | Self::Proxmox)
+        matches!(self, Self::Attach | Self::Migration | Self::Pacemaker | Self::Proxmox | Self::Shares)
+        matches!(self, Self::Pacemaker | Self::Shares)
     }
 
     /// A regular expression for how the names of its end-to-end tests begin.
@@ -53,6 +56,7 @@ impl Group {
             Self::Migration => Some("migration::"),
             Self::CsiNode => Some("csi_node::"),
             Self::Proxmox => Some("proxmox::"),
+            Self::Shares => Some("shares::"),
             Self::Machines => Some("machines::"),
             Self::Postgres => Some("postgres::"),
             Self::Pacemaker => Some("pacemaker::"),
