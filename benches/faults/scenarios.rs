@@ -145,7 +145,7 @@ pub(crate) const SCENARIOS: [Scenario; 15] = [
     Scenario {
         name: "two machines: the other one vanishes",
         begin: |rig, _| {
-            two_machines::OTHER.iter().for_each(|process| rig.roles.signal(process, Signal::STOP))
+            two_machines::OTHER.iter().for_each(|process| rig.roles.signal(process, Signal::STOP));
         },
         end: |rig, _| two_machines::OTHER.iter().for_each(|process| rig.roles.signal(process, Signal::CONT)),
         ..TWO_MACHINES

@@ -43,7 +43,6 @@ impl Group {
     /// Whether its guests boot a whole Debian system.
     pub(super) const fn needs_debian_guest(self) -> bool {
         matches!(self, Self::Attach | Self::Migration | Self::Pacemaker | Self::Proxmox | Self::Shares)
-        matches!(self, Self::Pacemaker | Self::Shares)
     }
 
     /// A regular expression for how the names of its end-to-end tests begin.

@@ -8,6 +8,7 @@ const SCRIPTS: &[&str] = &[
     "deploy/faults/quoin-faults-ssh",
     "deploy/helm/kubectl-quoin",
     "deploy/helm/kubectl-quoin-drill",
+    "deploy/nfs/serve-share",
     "deploy/pacemaker/volume",
 ];
 

@@ -566,7 +566,7 @@ fn restores_and_standbys_of_a_shared_volume_are_shared_and_guarded() {
     let mut first = to_new(&site, "vm");
     first.volume.as_mut().unwrap().shared = true;
     pinning(&mut site, first).unwrap();
-    crate::restores::fill(&mut site, "vm");
+    restores::fill(&mut site, "vm");
     site.series.volume = named(&site.fleet, "vm").id;
     let job = site.back_up("vm", "monday");
     assert_eq!(site.finish(&[0], job).stage, JobStage::Done);
