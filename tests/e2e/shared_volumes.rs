@@ -5,7 +5,7 @@ use crate::snapshot_reads::assert_refused;
 use quoin_e2e::load::Plan;
 use quoin_e2e::nbd::Command;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Cluster, Nbd, Qemu, Record, Roles, keys};
+use quoin_e2e::{Cluster, Nbd, Qemu, Record, Roles, keys, until};
 use serde_json::Value;
 use std::fs;
 
@@ -83,4 +83,32 @@ fn clients_of_two_gateways_see_one_encrypted_disk_and_a_fence_stops_only_one_of_
     roles.quoin(&["volume", "publish", "vm", "host-a"]).ok();
     assert_eq!(Nbd::open(first, "vm").unwrap().read(SPARE, 4096).unwrap(), [4; 4096]);
     assert_eq!(new.read(SPARE, 4096).unwrap(), [4; 4096]);
+}
+
+#[test]
+fn without_managers_the_turn_stays_and_the_other_gateway_says_why_it_waits() {
+    const WARNING: &str = "requests are waiting for a turn";
+    let mut roles = Roles::start();
+    roles.quoin(&["volume", "create", "vm", "--size", "64MiB", "--shared"]).ok();
+    let [mut waiter, mut holder] = ["host-a", "host-b"].map(|name| {
+        let address = roles.start_gateway(name);
+        roles.quoin(&["volume", "publish", "vm", name]).ok();
+        Nbd::open(address, "vm").unwrap()
+    });
+    holder.write(0, &[1; 4096]).unwrap();
+
+    roles.kill("manager-1");
+    waiter.send(Command::Write { fua: false }, 0, &[2; 4096]).unwrap();
+    let warning = until("a warning", PATIENCE, || {
+        let log = roles.log("host-a");
+        let line = log.lines().find(|line| line.contains(WARNING)).map(str::to_owned);
+        line.ok_or(log)
+    });
+    assert!(warning.contains("cluster manager"), "{warning}");
+    assert_eq!(holder.read(0, 4096).unwrap(), [1; 4096]);
+
+    roles.start_again("cluster-manager", "manager-1");
+    waiter.receive().unwrap().1.unwrap();
+    assert_eq!(holder.read(0, 4096).unwrap(), [2; 4096]);
+    assert_eq!(roles.log("host-a").matches(WARNING).count(), 1);
 }

@@ -218,7 +218,10 @@ impl Shell {
                     }
                 }
                 Output::Fenced(id) => {
-                    tracing::warn!(volume = %id, "this gateway no longer has the volume; disconnecting its clients");
+                    // A gateway that stops gives its volumes back by itself.
+                    if !self.shutdown.is_cancelled() {
+                        tracing::warn!(volume = %id, "this gateway no longer has the volume; disconnecting its clients");
+                    }
                     self.control.borrow_mut().forget(id);
                     self.clients.fenced(id);
                     self.iscsi.fenced(id);

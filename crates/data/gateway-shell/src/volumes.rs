@@ -1,7 +1,7 @@
 //! The calls to the cluster managers that clients cause: attaching volumes, and questions about them.
 
 use super::clients::Arriving;
-use super::{Gateway, Shell, keys};
+use super::{Gateway, Shell, keys, turns};
 use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
 use quoin_gateway::control::{AttachFor, AttachStep, Attaching, Description, OpenError, is_read_only};
@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 /// How long an NBD client's open keeps trying to reach a cluster manager.
 const OPEN_MAX: Duration = Duration::from_secs(20);
-/// How long one attempt waits for a turn on a shared volume.
+/// How long an open waits for a turn on a shared volume.
 const TURN_MAX: Duration = Duration::from_secs(15);
 /// The pause between attempts.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
@@ -43,6 +43,8 @@ pub(super) async fn attach(
     let mut step = AttachStep::Ask;
     let mut lock = None;
     let begun = clock::now();
+    // The core asks again for requests that wait. Their attempt ends only so that the reason can be logged.
+    let wait_max = if matches!(client, AttachFor::Turn(_)) { turns::WARN_AFTER } else { TURN_MAX };
     loop {
         step = match step {
             AttachStep::Ask => ask(gateway, attaching.clone(), lock.is_some()).await?,
@@ -59,8 +61,16 @@ pub(super) async fn attach(
                 super::manager::learn_nodes(shell, &reply.nodes);
                 attaching.on_reply(reply)
             }
-            AttachStep::Wait(queued) if clock::now().since(begun) >= TURN_MAX => {
-                let message = format!("this gateway is still waiting for its turn: {}", queued.detail);
+            AttachStep::Wait(queued) if clock::now().since(begun) >= wait_max => {
+                // QEMU does not show why a reconnect has failed.
+                if let AttachFor::Export(volume) = client {
+                    tracing::warn!(
+                        volume,
+                        reason = queued.detail,
+                        "refusing a client that got no turn in time"
+                    );
+                }
+                let message = format!("it is not this gateway's turn yet: {}", queued.detail);
                 return Err(OpenError::new(Denied, message));
             }
             AttachStep::Wait(queued) => {
