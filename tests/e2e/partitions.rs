@@ -129,7 +129,8 @@ fn attached_volumes_work_while_no_manager_can_be_reached() {
 /// The gateway watches the manager beside it. That one loses its leader, and never learns that a copy may go on alone.
 #[test]
 fn one_of_two_servers_goes_on_when_the_link_to_the_other_and_its_leader_is_cut() {
-    let (roles, address) = two_machines::start(Roles::setup(), "v");
+    // In a secure cluster, the calls about its certificate would lead the gateway to another manager.
+    let (roles, address) = two_machines::start(Roles::setup().open(), "v");
     let record = Record::default();
     let clients = record.clients(address, "v", PLAN);
     let mut nbd = Nbd::open(address, "v").unwrap();

@@ -2,13 +2,13 @@
 //! test makes them.
 
 use crate::identities::{known, with_authorities};
-use crate::publications::{publish, volume};
+use crate::publications::volume;
 use crate::*;
 use quoin_cluster::commands::{FinishSharedFence, MarkLossy, apply};
 use quoin_cluster::{Access, Command, State, Volume};
 use quoin_cluster_manager::watch::NodeWatch;
 use quoin_fleet::Life;
-use quoin_types::{GatewayId, VolumeId};
+use quoin_types::GatewayId;
 
 const LAYOUT: Layout = Layout { nodes: 6, volumes: 0, attached: 0, ..USUAL };
 
@@ -21,7 +21,7 @@ fn sharing(layout: Layout) -> Fleet {
     let mut fleet = start(layout);
     assert!(fleet.call(wanted()).unwrap().guarded);
     for gateway in 1..=3 {
-        publish(&mut fleet, 1, gateway).unwrap();
+        publish(&mut fleet, gateway).unwrap();
     }
     assert!(asks(&mut fleet, 1));
     fleet.run(4 * SECOND);
@@ -30,6 +30,11 @@ fn sharing(layout: Layout) -> Fleet {
 
 fn vm(fleet: &Fleet) -> Volume {
     fleet.state().volume_named("vm").unwrap().clone()
+}
+
+fn publish(fleet: &mut Fleet, gateway: u64) -> Result<Reply, Refused> {
+    let id = vm(fleet).id.0;
+    publications::publish(fleet, id, gateway)
 }
 
 /// Whether the gateway gets the turn.
@@ -65,7 +70,11 @@ fn pass_to(fleet: &mut Fleet, gateway: usize) {
 }
 
 fn fence_of(fleet: &Fleet, gateway: &str) -> v1::FenceRequest {
-    v1::FenceRequest { volume: volume(fleet, 1), gateway: gateway.to_owned(), ..Default::default() }
+    v1::FenceRequest {
+        volume: volume(fleet, vm(fleet).id.0),
+        gateway: gateway.to_owned(),
+        ..Default::default()
+    }
 }
 
 fn runs(fleet: &Fleet) -> Vec<Option<u64>> {
@@ -163,12 +172,12 @@ fn a_fence_waits_for_the_holder_to_be_exclusive_and_does_not_disturb_it() {
     assert!(!fleet.call(fence_of(&fleet, "gateway-1")).unwrap().done);
     assert!(fleet.gateways[0].view().published[0].run_since("gateway-1") > before.epoch.0);
     assert_eq!(fleet.ask(&fleet.gateways[0].attach("vm")).unwrap_err().code, "fencing");
-    publish(&mut fleet, 1, 3).unwrap();
+    publish(&mut fleet, 3).unwrap();
     fleet.gateways[1].awaits_leases = false;
     assert!(fleet.call(fence_of(&fleet, "gateway-1")).unwrap().done);
     assert_eq!(vm(&fleet).attachment, before.attachment);
 
-    publish(&mut fleet, 1, 1).unwrap();
+    publish(&mut fleet, 1).unwrap();
     let late = FinishSharedFence {
         volume: before.id,
         gateway: GatewayId("gateway-1".to_owned()),
@@ -226,8 +235,8 @@ fn a_lossy_turn_ends_all_runs() {
     pass_to(&mut fleet, 2);
     let mut state = copy_of_state(&fleet);
     let epoch = vm(&fleet).epoch;
-    apply(&mut state, &Command::from(MarkLossy { volume: VolumeId(1), epoch })).unwrap();
-    let all = state.volumes()[&VolumeId(1)].access.publications();
+    apply(&mut state, &Command::from(MarkLossy { volume: vm(&fleet).id, epoch })).unwrap();
+    let all = state.volumes()[&vm(&fleet).id].access.publications();
     assert_eq!(all.iter().map(|one| one.run_since).collect::<Vec<_>>(), [Some(epoch), Some(epoch), None]);
 }
 
@@ -255,7 +264,7 @@ fn a_local_copy_only_follows_a_turn_that_lasts() {
     let placement = Some(v1::Placement { local: true, ..Default::default() });
     fleet.call(v1::CreateVolumeRequest { placement, ..wanted() }).unwrap();
     let far = (1..=6).find(|node| copies_on(&fleet, *node) == 0).unwrap();
-    publish(&mut fleet, 1, far).unwrap();
+    publish(&mut fleet, far).unwrap();
     assert!(asks(&mut fleet, far as usize));
     assert!(fleet.until(2 * MINUTE, |fleet| vm(fleet).is_changing()) >= 29 * SECOND);
 }
@@ -274,14 +283,18 @@ fn wrong_use_is_refused_and_changes_nothing() {
     let mut fleet = sharing(Layout { nodes: 18, gateways: 17, ..LAYOUT });
     fleet.gateways[2..4].iter_mut().for_each(|gateway| gateway.set_knows_turns(false));
     for gateway in 5..=17 {
-        publish(&mut fleet, 1, gateway).unwrap();
+        publish(&mut fleet, gateway).unwrap();
     }
     let before = vm(&fleet);
-    assert_eq!(publish(&mut fleet, 1, 4).unwrap_err().code, "gateway_too_old");
+    assert_eq!(publish(&mut fleet, 4).unwrap_err().code, "gateway_too_old");
     fleet.gateways[3].set_knows_turns(true);
     fleet.run(2 * SECOND);
-    assert_eq!(publish(&mut fleet, 1, 4).unwrap_err().code, "too_many_publications");
-    let unguard = v1::ModifyVolumeRequest { volume: volume(&fleet, 1), unguard: true, ..Default::default() };
+    assert_eq!(publish(&mut fleet, 4).unwrap_err().code, "too_many_publications");
+    let unguard = v1::ModifyVolumeRequest {
+        volume: volume(&fleet, vm(&fleet).id.0),
+        unguard: true,
+        ..Default::default()
+    };
     for (request, code) in [
         (fleet.gateways[2].attach("vm"), "gateway_too_old"),
         (fleet.gateways[3].attach("vm"), "not_published"),
