@@ -11,6 +11,8 @@ use quoin_fleet::Life;
 use quoin_types::GatewayId;
 
 const LAYOUT: Layout = Layout { nodes: 6, volumes: 0, attached: 0, ..USUAL };
+/// A fleet starts from a recovered state.
+const EPOCHS_SKIPPED: u64 = 1 << 20;
 
 fn wanted() -> v1::CreateVolumeRequest {
     v1::CreateVolumeRequest { name: "vm".to_owned(), size_bytes: 1 << 30, shared: true, ..Default::default() }
@@ -77,8 +79,14 @@ fn fence_of(fleet: &Fleet, gateway: &str) -> v1::FenceRequest {
     }
 }
 
+/// In which of the volume's attachments, counted from 1, each publication's run began.
 fn runs(fleet: &Fleet) -> Vec<Option<u64>> {
-    vm(fleet).access.publications().iter().map(|one| one.run_since.map(|epoch| epoch.0)).collect()
+    vm(fleet)
+        .access
+        .publications()
+        .iter()
+        .map(|one| one.run_since.map(|epoch| epoch.0 - EPOCHS_SKIPPED))
+        .collect()
 }
 
 #[test]
@@ -95,7 +103,7 @@ fn gateways_are_served_in_order_and_keep_their_runs() {
     pass_to(&mut fleet, 2);
     pass_to(&mut fleet, 1);
     assert_eq!(runs(&fleet), [Some(1), Some(3), Some(2)]);
-    assert_eq!(vm(&fleet).unbroken_since().unwrap().0, 1);
+    assert_eq!(vm(&fleet).unbroken_since().unwrap().0, EPOCHS_SKIPPED + 1);
     assert_eq!(fleet.state().events().last(), events);
     let stored = copy_of_state(&fleet);
     assert_eq!(stored.volumes(), fleet.state().volumes());
@@ -298,7 +306,7 @@ fn wrong_use_is_refused_and_changes_nothing() {
     for (request, code) in [
         (fleet.gateways[2].attach("vm"), "gateway_too_old"),
         (fleet.gateways[3].attach("vm"), "not_published"),
-        (fleet.gateways[1].log_in(1, None), "shared"),
+        (fleet.gateways[1].log_in(before.id.0, None), "shared"),
         (unguard.into(), "shared"),
     ] {
         assert_eq!(fleet.ask(&request).unwrap_err().code, code);
