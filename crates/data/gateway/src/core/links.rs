@@ -148,8 +148,10 @@ impl LinkTable {
         }
     }
 
-    pub(super) fn note_message(&mut self, node: NodeId, now: Moment) {
-        if let Some(link) = self.links.get_mut(&node) {
+    /// News of credit alone does not break a silence. A node sends it unasked, even if nothing reaches it any more.
+    pub(super) fn note_message(&mut self, node: NodeId, message: &Message, now: Moment) {
+        let is_only_credit = matches!(message, Message::Positions(news) if news.replicas.is_empty());
+        if !is_only_credit && let Some(link) = self.links.get_mut(&node) {
             link.last_message_at = now;
         }
     }
@@ -285,11 +287,28 @@ impl Links for LinkTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quoin_wire::HeartbeatReply;
 
     const NODE: NodeId = NodeId(1);
 
     fn report(links: &mut LinkTable, credit: u64, used: u64, full: bool) -> bool {
         links.set_credit(NODE, &Positions { credit, used, full, replicas: Vec::new() })
+    }
+
+    #[test]
+    fn a_node_that_only_sends_credit_is_silent() {
+        let is_cut_despite = |message: Message| {
+            let mut links = LinkTable::default();
+            let start = Moment::from_nanos(0);
+            links.session_up(NODE, NodeKind::default(), start);
+            links.note_message(NODE, &message, start + SILENCE_MAX);
+            links.check_silence(NODE, start + 2 * SILENCE_MAX);
+            links.links[&NODE].cut.is_some()
+        };
+        let credit = Positions { credit: 1, used: 0, full: false, replicas: Vec::new() };
+        assert!(is_cut_despite(Message::Positions(credit)));
+        let answer = HeartbeatReply { stamp: 0, granted: Vec::new(), disk_fault: None };
+        assert!(!is_cut_despite(Message::HeartbeatReply(answer)));
     }
 
     #[test]

@@ -351,7 +351,7 @@ impl Core {
 
     /// A message has arrived from a storage node.
     pub fn on_message(&mut self, node: NodeId, message: Message, now: Moment) {
-        self.links.note_message(node, now);
+        self.links.note_message(node, &message, now);
         match message {
             Message::Positions(positions) => {
                 let more_credit = self.links.set_credit(node, &positions);
