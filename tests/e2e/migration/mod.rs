@@ -118,7 +118,8 @@ fn migrate(mut source: Vm, mut destination: Vm, injector: &mut Injector<'_>) -> 
 
 #[track_caller]
 fn until_passes(vm: &mut Vm, passes: usize) {
-    vm.guest.run(&format!("passes {passes}"), PATIENCE).expect("the guest reads what it has written");
+    let within = PATIENCE * passes as u32;
+    vm.guest.run(&format!("passes {passes}"), within).expect("the guest reads what it has written");
 }
 
 /// Checks that the guest still works, and that its last writes are in the volume.
