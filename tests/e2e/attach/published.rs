@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 const FUNCTIONS: &str = r#"
 exits() { wanted=$1; shift; "$@"; [ $? = $wanted ]; }
 becomes() { until [ "$(quoin devices $1 --state)" = $2 ]; do busybox usleep 50000; done; }
-put() { dd if=/tmp/block of=/dev/quoin/$1 bs=4k oflag=direct conv=nocreat,notrunc status=none; }
+put() { [ -b /dev/quoin/$1 ] && dd if=/tmp/block of=/dev/quoin/$1 bs=4k oflag=direct conv=notrunc status=none; }
 has() { dd if=/dev/quoin/$1 bs=4k count=1 iflag=direct status=none | cmp - /tmp/block; }
 dd if=/dev/urandom of=/tmp/block bs=4k count=1 status=none
 "#;
@@ -64,6 +64,7 @@ fn a_disk_is_taken_over_replaced_and_given_up_without_the_cluster() {
     assert!(other.write(0, &[2; 4096]).is_err());
 
     both.sh("kill -9 $(cat /run/quoin/attach/vm%2fdisk.lock) && becomes vm/disk unserved");
+    both.sh("exits 4 quoin detach vm/disk --force-after 1h --wait=3s");
     both.roles.kill("manager-1");
     both.sh("exits 4 quoin detach missing --unpublish --wait=1s");
     both.roles.start_again("cluster-manager", "manager-1");
@@ -85,11 +86,23 @@ fn a_disk_is_taken_over_replaced_and_given_up_without_the_cluster() {
 
     both.roles.kill("gateway-a");
     both.sh("becomes vm/disk waiting && exits 4 quoin detach vm/disk --unpublish --wait=3s");
+    // A program opens the disk while the command waits for its flush.
+    both.sh(
+        "quoin detach vm/disk --force-after 8s & until grep -qs [c]hild-of=$! /proc/*/cmdline; do :; done; \
+         exec 7</dev/quoin/vm/disk; exits 1 wait $! && exec 7<&-",
+    );
     assert!(both.sh("quoin detach vm/disk --if-attached --force-after 1s").contains("by force"));
     both.sh("exits 3 quoin devices vm/disk && [ ! -e /dev/quoin/vm ]");
     assert_eq!(both.published_to(), ["gateway-a"]);
     both.sh("quoin detach vm/disk --unpublish");
     assert!(both.published_to().is_empty());
+
+    // The gateway gives the same answer for a volume that its access rules hide.
+    both.roles.start_again("gateway", "gateway-a");
+    both.sh("quoin attach vm/disk --publish && kill -9 $(cat /run/quoin/attach/vm%2fdisk.lock)");
+    both.roles.quoin(&["volume", "unpublish", "vm/disk"]).ok();
+    both.roles.quoin(&["volume", "delete", "vm/disk", "--yes"]).ok();
+    both.sh("exits 3 quoin attach vm/disk --publish && quoin devices vm/disk");
 }
 
 #[test]
@@ -140,4 +153,5 @@ fn udev_never_probes_an_opaque_disk() {
     both.sh("quoin attach vm/disk --publish --fence-others --opaque && mkswap /dev/quoin/vm/disk");
     both.sh("quoin detach vm/disk && quoin attach vm/disk --opaque && udevadm settle && [ ! -e /tmp/seen ]");
     both.sh("quoin detach vm/disk && quoin attach vm/disk && udevadm settle && [ -e /tmp/seen ]");
+    both.sh("busybox swapon /dev/quoin/vm/disk && quoin devices --output json | jq -e '.devices[0].in_use'");
 }

@@ -13,7 +13,7 @@ use crate::state::{self, Monitor, State};
 use crate::upstream::Upstream;
 use quoin_disk::LockedFile;
 use quoin_nbd::ConnectionName;
-use quoin_nbd::client::{OpenError, OpenedExport};
+use quoin_nbd::client::OpenedExport;
 use quoin_os::clock;
 use quoin_service::poll;
 use serde::{Deserialize, Serialize};
@@ -284,13 +284,14 @@ fn announce(places: &Places, device: Device, backend: &Backend, opaque: bool, st
     state::record(places, backend, state);
 }
 
-/// Whether a disk is known to have lost its volume for good. If no process serves it, this asks its gateway.
+/// Whether a disk is known to have lost its volume for good. If no process serves it, this asks its gateway. An
+/// unknown export proves nothing, because access rules may only hide it.
 pub async fn has_failed(disk: &Attached) -> bool {
     let Backend { gateway, volume, origin } = &disk.backend;
     match Places::default().state(disk) {
         None if disk.pid.is_none() => matches!(
             Upstream::open_again(gateway, volume, None::<ConnectionName>, *origin).await,
-            Err(Error::Interrupted(_) | Error::Open { error: OpenError::Unknown(_), .. })
+            Err(Error::Interrupted(_))
         ),
         state => state == Some(State::Failed),
     }
@@ -375,6 +376,8 @@ async fn drain(shared: &Shared) {
 
 fn end(device: Device, backend: &str, control: &mut Control, force: bool) -> Result<(), Error> {
     if !force {
+        // The last close flushes. If that were the exclusive one and hung, the device would seem to be in use.
+        let _open = fs::File::open(device.path()).map_err(Error::io(format!("open {device}")))?;
         if !device.is_free().map_err(Error::io(format!("open {device}")))? {
             return Err(Error::Busy(device));
         }

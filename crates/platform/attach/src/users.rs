@@ -11,14 +11,18 @@ use std::path::{Path, PathBuf};
 pub struct Users(BTreeSet<Device>);
 
 impl Users {
-    /// Looks at all processes, filesystems and stacked devices.
+    /// Looks at all processes, filesystems, swap areas and stacked devices.
     pub fn find() -> Self {
         let is_process = |path: &PathBuf| name(path).bytes().all(|byte| byte.is_ascii_digit());
         let open = entries("/proc").filter(is_process).flat_map(|process| opened_by(&process));
         // These are listed even if they are only mounted in a container.
         let mounted = entries("/sys/fs/ext4").chain(entries("/sys/fs/xfs"));
         let held = entries(Places::default().sys_block).flat_map(|upper| entries(upper.join("slaves")));
-        Self(open.chain(mounted.chain(held).filter_map(|path| disk_of(name(&path)))).collect())
+        let listed = entries(Places::default().sys_block)
+            .map(|upper| upper.join("loop/backing_file"))
+            .chain([PathBuf::from("/proc/swaps")])
+            .flat_map(|file| listed_in(&file));
+        Self(open.chain(listed).chain(mounted.chain(held).filter_map(|path| disk_of(name(&path)))).collect())
     }
 
     /// Whether a disk or one of its partitions is mounted, open, or held by LVM or the like.
@@ -33,6 +37,10 @@ fn opened_by(process: &Path) -> Vec<Device> {
         return Vec::new();
     }
     entries(process.join("fd")).filter_map(|file| disk_of(fs::read_link(file).ok()?.to_str()?)).collect()
+}
+
+fn listed_in(file: &Path) -> Vec<Device> {
+    fs::read_to_string(file).unwrap_or_default().split_whitespace().filter_map(disk_of).collect()
 }
 
 /// The device behind a name like `/dev/nbd3` or `nbd3p1`.

@@ -4,7 +4,7 @@ use super::error::failure;
 use super::publication::{PublicationArgs, Publisher, WAIT_DEFAULT, exclude_others, keep_trying};
 use super::{GatewayFlag, devices};
 use crate::cli::Output;
-use crate::command::wait::Deadline;
+use crate::command::wait::{Deadline, wait_until};
 use crate::failure::{Failure, Kind};
 use crate::units::duration::Period;
 use crate::view::Report;
@@ -105,49 +105,81 @@ pub(crate) async fn run(args: &DetachArgs) -> Result<Report, Failure> {
     Ok(Report::new(text, json))
 }
 
-/// Returns whether it took force.
+/// Returns whether unwritten data may have been discarded.
 async fn remove(args: &DetachArgs, disk: &Attached) -> Result<bool, Failure> {
-    let detach = async |force: bool| {
-        quoin_attach::detach(disk.clone(), force).await.map(|()| force).map_err(|error| failure(&error))
-    };
+    let detach =
+        async |force: bool| quoin_attach::detach(disk.clone(), force).await.map_err(|error| failure(&error));
     if args.force {
-        return detach(true).await;
+        return detach(true).await.map(|()| true);
     }
     // These may go on to use force or to fence. A plain detach refuses only what the kernel calls busy.
-    if args.force_after.is_some() || args.is_repeatable() {
+    let may_force = args.force_after.is_some() || args.is_repeatable();
+    if may_force {
         check_unused(disk).await?;
     }
-    let outcome = match args.force_after.or(args.time_limit()) {
-        None => Some(detach(false).await.map(drop)),
-        Some(_) => Deadline::after(args.force_after).run(detach_in_child(disk)).await,
+    let outcome = match (args.force_after, args.time_limit()) {
+        (Some(_), _) => Deadline::after(args.force_after).run(keep_detaching(disk)).await,
+        (None, Some(_)) => Some(detach_in_child(disk).await.map(|()| false)),
+        (None, None) => Some(detach(false).await.map(|()| false)),
     };
-    let has_failed = Places::default().state(disk) == Some(State::Failed);
-    let may_force = args.force_after.is_some() || (args.is_repeatable() && has_failed);
     match outcome {
-        Some(Ok(())) => Ok(false),
-        // The kernel knows of more users than `check_unused`, such as swap.
-        Some(Err(refused)) if !may_force || refused == failure(&Error::Busy(disk.device)) => Err(refused),
-        Some(Err(_)) | None => detach(true).await,
+        Some(Err(refused)) if may_force && !is_busy(disk, &refused) && has_failed(disk) => {}
+        Some(done) => return done,
+        None => {}
     }
+    // Somebody may have begun to use it while the flush was waiting.
+    check_unused(disk).await?;
+    detach(true).await.map(|()| true)
+}
+
+/// Tries until the disk is gone, is in use or has failed: its daemon may only be restarting. Returns whether a flush
+/// may have failed on the way, which Linux reports only once.
+async fn keep_detaching(disk: &Attached) -> Result<bool, Failure> {
+    let mut may_have_discarded = false;
+    wait_until(async || match detach_in_child(disk).await {
+        Ok(()) => Ok(Some(may_have_discarded)),
+        Err(refused) if is_busy(disk, &refused) || has_failed(disk) => Err(refused),
+        Err(refused) if refused == failure(&Error::NotPermitted) => Err(refused),
+        Err(refused) => {
+            may_have_discarded |= refused.kind != Kind::Unavailable;
+            check_unused(disk).await.map(|()| None)
+        }
+    })
+    .await
+}
+
+/// The kernel may know of more users than `check_unused`.
+fn is_busy(disk: &Attached, refused: &Failure) -> bool {
+    *refused == failure(&Error::Busy(disk.device))
+}
+
+fn has_failed(disk: &Attached) -> bool {
+    Places::default().state(&as_it_is_now(disk)) == Some(State::Failed)
+}
+
+/// Its process and its mounts may have changed.
+fn as_it_is_now(disk: &Attached) -> Attached {
+    devices::of_volume(&disk.backend.volume).ok().flatten().unwrap_or_else(|| disk.clone())
 }
 
 pub(super) async fn check_unused(disk: &Attached) -> Result<(), Failure> {
     let is_unused = disk.mounted_at.is_empty()
-        && poll::until(CLOSE_MAX, CLOSE_MAX / 10, || !Users::find().have(disk)).await;
+        && poll::until(CLOSE_MAX, CLOSE_MAX / 10, || !Users::find().have(&as_it_is_now(disk))).await;
     is_unused.then_some(()).ok_or_else(|| failure(&Error::Busy(disk.device)))
 }
 
 /// A process cannot exit while it waits for a flush, not even by SIGKILL. So a command with a time limit leaves that to
-/// a child, which does nothing more after the flush if this future was dropped.
+/// a child, which does nothing more after the flush if this future was dropped. Nor does it then count as a user of
+/// the disk: `/proc` lists no open files for a process whose main thread has ended.
 async fn detach_in_child(disk: &Attached) -> Result<(), Failure> {
-    let binary = std::env::current_exe().map_err(|error| Failure::io("find this program", &error))?;
-    let mut command = Command::new(binary);
+    let not_started = |error| Failure { kind: Kind::Unavailable, ..Failure::io("start a process", &error) };
+    let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
     command
         .args(["detach", &disk.backend.volume, "--output", "json"])
         .stdin(Stdio::null())
         .kill_on_drop(true);
     command.arg(format!("--child-of={}", std::process::id()));
-    let ended = command.output().await.map_err(|error| Failure::io("start a process", &error))?;
+    let ended = command.output().await.map_err(not_started)?;
     if ended.status.success() {
         return Ok(());
     }

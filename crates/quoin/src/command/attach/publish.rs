@@ -90,6 +90,9 @@ impl Steps<'_> {
             Err(refused) if self.places.server(&self.args.volume).is_some() => {
                 Err(Failure { kind: Kind::Unavailable, ..refused })
             }
+            Err(gone) if gone.kind == Kind::NotFound && devices::of_volume(&self.args.volume)?.is_some() => {
+                Err(gone.hint("its disk stays, in case the gateway's access rules only hide it; `quoin detach --force` removes that"))
+            }
             started => started.map(drop),
         }
     }
