@@ -54,6 +54,7 @@ pub(super) fn check_server(workload: &Value) -> Result<(), String> {
         ensure(!pod.contains(word), &format!("a file server needs no {word}"))?;
     }
     ensure(!pod.contains("fsGroup"), "kubelet would change the owners of the clients' files")?;
+    ensure(pod.contains("Unconfined"), "the runtime's seccomp profile may deny it file handles")?;
     let is_left_alone =
         containers(workload).all(|one| one["livenessProbe"].is_null() && one["startupProbe"].is_null());
     ensure(is_left_alone, "kubelet may kill it while it waits for its disk")
@@ -75,6 +76,10 @@ pub(super) fn check(objects: &[Value]) -> Result<(), String> {
             "two servers can use one volume",
         )?;
         let service = find("Service", name)?;
+        ensure(
+            service["spec"]["publishNotReadyAddresses"] == true,
+            "a slow probe can cost clients their locks",
+        )?;
         for kept in [claim, service] {
             let is_kept = kept["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep";
             ensure(is_kept, &format!("an uninstall deletes the {} {name}", text(&kept["kind"])))?;

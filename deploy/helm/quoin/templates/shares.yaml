@@ -36,6 +36,8 @@ metadata:
   annotations: {helm.sh/resource-policy: keep, argocd.argoproj.io/sync-options: "Prune=false,Delete=false"}
 spec:
   selector: {{ $selector }}
+  # Clients must reach the server early in its grace period, however slow kubelet is. There is no other one to prefer.
+  publishNotReadyAddresses: true
   ports: [{name: nfs, port: 2049}]
 ---
 apiVersion: v1
@@ -70,7 +72,8 @@ spec:
       securityContext:
         runAsUser: 0
         runAsGroup: 0
-        seccompProfile: {type: RuntimeDefault}
+        # The default profile of containerd 1.6 denies name_to_handle_at, without which Ganesha exports nothing.
+        seccompProfile: {type: Unconfined}
       containers:
         - name: nfs
           image: {{ include "quoin.shareImage" $ | quote }}
@@ -79,11 +82,10 @@ spec:
           resources: {{ $share.resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi")) | toJson }}
           env:
             - {name: NODE_ADDRESS, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
-          # Clients must reach it early in its grace period. No probe may kill a server that only waits for its disk.
+          # No probe may kill a server that only waits for its disk.
           readinessProbe:
             tcpSocket: {port: 2049}
-            periodSeconds: 1
-            failureThreshold: 30
+            timeoutSeconds: 10
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
