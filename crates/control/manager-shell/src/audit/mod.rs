@@ -4,7 +4,7 @@ mod arguments;
 
 use crate::callers::Asker;
 use quoin_cluster::RefusalKind;
-use quoin_cluster_manager::member::{Answer, Effect, Request};
+use quoin_cluster_manager::member::{Answer, Effect, Reply, Request};
 use quoin_cluster_manager::shared::Shared;
 use quoin_service::refusals;
 use quoin_types::VolumeId;
@@ -42,6 +42,8 @@ impl<'a> Entry<'a> {
                 let caller = self.asker.to_string();
                 tracing::info!(caller, action, request, reason = refused.code, "a change is not possible");
             }
+            // A gateway keeps asking until it gets its turn.
+            (Answer::Reply(Reply::Attach(reply)), _) if reply.queued.is_some() => {}
             (Answer::Reply(_), Some(request)) => {
                 tracing::info!(caller = self.asker.to_string(), action, request, "changed");
             }
