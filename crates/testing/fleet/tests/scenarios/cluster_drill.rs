@@ -22,6 +22,7 @@ struct World {
     random: Random,
     faults: Vec<(u64, Kind, Range<Moment>)>,
     killed: BTreeSet<u64>,
+    ticked_at: Moment,
 }
 
 impl World {
@@ -31,7 +32,13 @@ impl World {
 
     fn around(fleet: Fleet, seed: u64) -> RefCell<Self> {
         let random = Random::split(seed, 0);
-        RefCell::new(Self { fleet, random, faults: Vec::new(), killed: BTreeSet::new() })
+        RefCell::new(Self {
+            fleet,
+            random,
+            faults: Vec::new(),
+            killed: BTreeSet::new(),
+            ticked_at: Moment::ZERO,
+        })
     }
 
     /// Plans a node's fault, which takes a while to begin.
@@ -43,6 +50,11 @@ impl World {
 
     fn tick(&mut self) {
         let now = self.fleet.managers.now();
+        // An actor's request can take seconds under a new leader. No fault may fall between two ticks.
+        let last = std::mem::replace(&mut self.ticked_at, now);
+        for (.., time) in self.faults.iter_mut().filter(|(.., time)| last < time.start && time.end <= now) {
+            *time = now..now + time.end.since(time.start);
+        }
         let present = || self.faults.iter().filter(|(.., time)| time.contains(&now));
         let away: BTreeSet<u64> = present().map(|fault| fault.0).collect();
         let killed: BTreeSet<u64> =
