@@ -123,7 +123,8 @@ mod tests {
     fn the_kept_tests_exist() {
         for test in KEPT {
             let (module, name) = test.rsplit_once("::").unwrap();
-            let file = workspace::root().join(format!("tests/e2e/{}.rs", module.replace("::", "/")));
+            let path = workspace::root().join("tests/e2e").join(module.replace("::", "/"));
+            let file = if path.is_dir() { path.join("mod.rs") } else { path.with_extension("rs") };
             assert!(workspace::read(&file).unwrap().contains(&format!("fn {name}()")), "{test}");
         }
     }
