@@ -1,11 +1,10 @@
 //! Ends the attachments of gateway processes that have certainly ended. A gateway that is only silent keeps its volumes,
 //! because it may still be serving clients; see `abandoned` for the exception.
 //!
-//! It also ends the turns that their gateways do not have, because a `Detach` or the reply to an `Attach` was lost. Those
-//! would hold up fences, snapshots and repairs until somebody asks for a turn (rule T7).
+//! It also ends the attachments that their gateways do not have, because a `Detach` or the reply to an `Attach` was lost.
+//! Those would hold up fences, snapshots and repairs until the next client comes (rules C4, T7).
 
 use super::Duty;
-use crate::live::Presence;
 use crate::view::View;
 use quoin_cluster::commands::Detach;
 use quoin_cluster::{Attachment, ClusterTime, Command, State, Volume};
@@ -15,32 +14,42 @@ use std::time::Duration;
 
 /// The most attachments that are ended in one run.
 const AT_ONCE: usize = 128;
-/// How long a gateway's reports may lack its turn.
+/// How long a gateway's reports may lack its attachment.
 const UNREPORTED_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct EndedAttachments {
-    /// Since when the reports have lacked each turn that holds something up.
+    /// Since when the reports have lacked each attachment.
     unreported: BTreeMap<(VolumeId, Epoch), ClusterTime>,
 }
 
 impl EndedAttachments {
-    fn lost_turns<'a>(&mut self, View { state, live, .. }: View<'a>) -> Vec<(&'a Volume, &'a Attachment)> {
+    fn lost<'a>(&mut self, View { state, live, .. }: View<'a>) -> Vec<(&'a Volume, &'a Attachment)> {
         let before = std::mem::take(&mut self.unreported);
-        let mut lost = Vec::new();
-        for volume in state.tended_volumes().filter(|volume| volume.settings.shared) {
-            if let Some(turn) = volume.serving()
-                && live.gateway_presence(&turn.gateway) == Presence::Online
+        // Counting saves a visit to every volume of the cluster. A volume that a gateway has just lost can make up for a
+        // missing one, so those that were missing before are examined in any case.
+        let short =
+            live.online_gateways().filter(|(id, report)| report.attachments.len() < state.attached_count(id));
+        let earlier = before.keys().filter_map(|(id, _)| state.volumes().get(id));
+        for volume in short.flat_map(|(id, _)| state.volumes_attached_to(id)).chain(earlier) {
+            if let Some(attachment) = volume.serving()
+                && live
+                    .gateways()
+                    .get(&attachment.gateway)
+                    .is_some_and(|report| report.instance == attachment.instance)
                 && live.attachment_report(volume).is_none()
             {
-                let since = before.get(&(volume.id, turn.epoch)).copied().unwrap_or(live.now());
-                self.unreported.insert((volume.id, turn.epoch), since);
-                if live.now().since(since) >= UNREPORTED_MAX {
-                    lost.push((volume, turn));
-                }
+                let key = (volume.id, attachment.epoch);
+                self.unreported.insert(key, before.get(&key).copied().unwrap_or(live.now()));
             }
         }
-        lost
+        let lost = self.unreported.iter().filter_map(|((id, _), since)| {
+            let volume = state.volumes().get(id)?;
+            // Time alone proves nothing: the gateway may have been cut off from the managers right after their reply.
+            let is_confirmed = live.is_report_newer(volume, since.after(UNREPORTED_MAX)) != Some(false);
+            is_confirmed.then_some((volume, volume.serving()?))
+        });
+        lost.collect()
     }
 }
 
@@ -51,7 +60,7 @@ impl Duty for EndedAttachments {
         let attached = ended.flat_map(|(gateway, process)| served_by(state, gateway, process));
         // A process that has just attached may not have reported yet.
         let old = attached.filter(|(volume, attachment)| !live.is_attaching(volume, &attachment.gateway));
-        let all = old.chain(self.lost_turns(view));
+        let all = old.chain(self.lost(view));
         all.take(AT_ONCE).map(|(volume, attachment)| detach(volume, attachment, false)).collect()
     }
 }

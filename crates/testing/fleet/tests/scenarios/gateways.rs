@@ -108,3 +108,22 @@ fn a_gateway_that_has_stopped_is_not_online_although_it_has_just_attached_a_volu
     fleet.gateways[0].stop(&mut fleet.managers);
     assert_eq!(forget(&mut fleet, "gateway-1"), Ok(()));
 }
+
+#[test]
+fn an_attachment_that_its_gateway_never_learned_of_holds_up_no_repair() {
+    let mut fleet = start(Layout { nodes: 6, volumes: 1, attached: 0, segments: 1, ..USUAL });
+    fleet.gateways[2].is_watch_stalled = true;
+    fleet.ask(&fleet.gateways[2].attach("volume-1")).unwrap();
+    let node = (1..=6).find(|node| copies_on(&fleet, *node) > 0).unwrap();
+    set_mode(&mut fleet, node, v1::NodeMode::Draining);
+    fleet.until(2 * MINUTE, |fleet| copies_on(fleet, node) == 0);
+}
+
+#[test]
+fn a_gateway_that_falls_silent_before_it_reports_an_attachment_keeps_it() {
+    let mut fleet = start(Layout { volumes: 1, attached: 0, ..USUAL });
+    fleet.gateways[0].life = Life::CutOff;
+    fleet.ask(&fleet.gateways[0].attach("volume-1")).unwrap();
+    fleet.run(20 * SECOND);
+    assert!(lineage::named(&fleet, "volume-1").serving().is_some());
+}
