@@ -159,3 +159,19 @@ fn a_volume_can_go_to_another_gateway_right_after_its_client_has_left() {
         fleet.ask(&command(&fleet)).unwrap();
     }
 }
+
+#[test]
+fn a_volume_is_not_taken_from_a_client_that_has_just_connected() {
+    let commands: [fn(&Fleet) -> Request; 2] =
+        [publish, |fleet| v1::HandOverRequest { volume: db(fleet), gateway: "gateway-2".into() }.into()];
+    let refusals = commands.map(|command| {
+        let mut fleet = in_use();
+        fleet.gateways[0].is_idle = true;
+        fleet.gateways[0].heartbeat_delay = 9 * SECOND / 10;
+        fleet.gateways[1].serve_iscsi("192.0.2.2:3260");
+        fleet.run(3 * SECOND);
+        fleet.gateways[0].is_idle = false;
+        fleet.ask(&command(&fleet)).err().map(|refused| refused.code)
+    });
+    assert_eq!(refusals, [Some("volume_in_use"); 2]);
+}

@@ -1,7 +1,7 @@
 //! What iSCSI needs of the managers: where initiators are sent, planned moves, and persistent reservations.
 
 use super::encryption::check_has_keys;
-use super::lookup::{changed_volume, referred_to, show, until_certain, until_unused};
+use super::lookup::{changed_volume, referred_to, show, until_certain, until_recounted, until_unused};
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::live::{InUse, Presence};
 use crate::view::millis;
@@ -120,7 +120,10 @@ fn plan_hand_over(request: &v1::HandOverRequest, cx: &mut Context<'_>) -> Next<v
                 "disconnect them first: only iSCSI initiators can follow it",
             ))
         }
-        _ => Ok(Step::propose(HandOver { volume: volume.id, gateway })),
+        _ => {
+            let wait = until_recounted(volume, Some(&gateway), cx);
+            Ok(wait.unwrap_or(Step::propose(HandOver { volume: volume.id, gateway })))
+        }
     }
 }
 

@@ -1,12 +1,12 @@
 //! Finds what requests name, and says why a volume cannot be taken from its clients.
 
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
-use crate::live::InUse;
+use crate::live::{InUse, Presence};
 use crate::view::cluster_id;
 use quoin_api::v1;
 use quoin_cluster::commands::{Detach, check_unpublished};
 use quoin_cluster::{ClusterTime, Node, Outcome, Refusal, Snapshot, State, Volume};
-use quoin_types::{InstanceId, NodeId, SnapshotId, VolumeId};
+use quoin_types::{GatewayId, InstanceId, NodeId, SnapshotId, VolumeId};
 
 /// The volume that a request refers to, unless it is deleted or belongs to another cluster.
 pub(crate) fn referred_to<'a>(
@@ -117,6 +117,20 @@ pub(super) fn until_certain<R>(volume: &Volume, in_use: &InUse, cx: &mut Context
     }
     cx.live.want_report(volume, since);
     Some(Step::Wait(Until::Reported(since)))
+}
+
+/// Lets a request wait for a newer report before it takes a volume from a gateway other than `may_stay`, because a client
+/// may have connected since the last. Unlike [`until_unused`], it goes ahead without one, or nothing could fail over.
+pub(super) fn until_recounted<R>(
+    volume: &Volume,
+    may_stay: Option<&GatewayId>,
+    cx: &mut Context<'_>,
+) -> Option<Step<R>> {
+    let gateway = volume.serving()?.gateway.clone();
+    let is_outdated = may_stay != Some(&gateway)
+        && cx.live.gateway_presence(&gateway) == Presence::Online
+        && cx.live.is_report_newer(volume, waits_since(cx)) == Some(false);
+    if is_outdated { until_certain(volume, &InUse::NotKnownYet { gateway }, cx) } else { None }
 }
 
 fn waits_since(cx: &Context<'_>) -> ClusterTime {

@@ -1,6 +1,6 @@
 //! Requests to publish a volume to a gateway, and to fence that gateway (rules P1 to P3, T7).
 
-use super::lookup::{changed_volume, id_of, referred_to, until_certain, volume_in_use};
+use super::lookup::{changed_volume, id_of, referred_to, until_certain, until_recounted, volume_in_use};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::live::{InUse, Presence};
 use quoin_api::v1;
@@ -52,6 +52,11 @@ fn plan_publication(request: &v1::PublishVolumeRequest, cx: &mut Context<'_>) ->
             return until_certain(volume, &in_use, cx).ok_or(refused);
         }
         None => {}
+    }
+    if volume.access == Access::Open
+        && let Some(wait) = until_recounted(volume, may_stay, cx)
+    {
+        return Ok(wait);
     }
     let v1::PublishVolumeRequest { read_only, sets_content, volumes_max, .. } = *request;
     let (volume, expected_epoch) = (volume.id, volume.epoch);
