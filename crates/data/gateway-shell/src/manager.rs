@@ -258,7 +258,7 @@ async fn watch_once(Gateway { shell, shards, .. }: &Gateway) -> Result<(), Statu
         learn_nodes(shell, &next.nodes);
         shards.on_view(next);
     };
-    shell.managers.follow(stream, take).await
+    stream.follow(take).await
 }
 
 /// Notes the names that the certificates of some storage nodes must have.

@@ -114,7 +114,7 @@ async fn watch_once(shell: &Shell, cataloguer: &Cataloguer) -> Result<(), Status
         let assignments = convert::assignments(&whole);
         shell.event(|node, now| node.on_assignments(&assignments, now));
     };
-    shell.managers.follow(stream, take).await
+    stream.follow(take).await
 }
 
 /// Reports which replicas were created and dropped. Tries again until a cluster manager has the report.

@@ -37,7 +37,8 @@ pub use generated::raft_client::RaftClient;
 pub use generated::raft_server::{Raft, RaftServer};
 pub use managers::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use managers::{
-    AddressError, AgentAttempt, Attempt, Managers, agent_client, cluster_client, is_distrust, is_unreachable,
+    AddressError, AgentAttempt, Attempt, Managers, Watch, agent_client, cluster_client, is_distrust,
+    is_unreachable,
 };
 pub use movers::list_backups;
 pub use refusal::Refusal;

@@ -8,7 +8,7 @@ use crate::headers::Link;
 use crate::peers::{Peer, Peers, Preferred};
 use crate::{AgentClient, ClusterClient, IdentityClient, Refusal, RequestId};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Volume};
+use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Trust, Volume, WatchTrustRequest};
 use quoin_disk::Dir;
 use quoin_identity::Security;
 use std::collections::BTreeMap;
@@ -137,6 +137,7 @@ impl Managers {
             |_, link| call(attempt(link, &id)),
         )
         .await
+        .map(|(answer, _)| answer)
     }
 
     /// Like [`Managers::cluster`], for servers: the future can be sent to another thread. If a manager is slow to answer,
@@ -201,10 +202,8 @@ impl Managers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let client = |link, id: &RequestId| {
-            IdentityClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
-        };
-        self.race(ASK_NEXT_AFTER, request, |link, id, request| method(client(link, id), request)).await
+        self.race(ASK_NEXT_AFTER, request, |link, id, request| method(identity_attempt(link, id), request))
+            .await
     }
 
     async fn race<Q: Clone, T, F>(
@@ -222,7 +221,7 @@ impl Managers {
             Err(status) if is_unreachable(&status) && !is_distrust(&status) => {
                 Err(Status::unavailable(format!("no cluster manager answers: {}", status.message())))
             }
-            answer => answer.map(Response::into_inner),
+            answer => answer.map(|(reply, _)| reply.into_inner()),
         }
     }
 
@@ -255,7 +254,9 @@ impl Managers {
         let ask = |_: Arc<Peer>, link: Link| {
             call(AgentClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX))
         };
-        self.fail_over(&self.inner.current, |peer| &peer.calls, AFTER_FAILURE, ask).await
+        self.fail_over(&self.inner.current, |peer| &peer.calls, AFTER_FAILURE, ask)
+            .await
+            .map(|(answer, _)| answer)
     }
 
     /// Like [`Managers::agent`], for heartbeats. They go straight to the leader, which every reply names. Each manager
@@ -276,7 +277,7 @@ impl Managers {
                 })
             }
         };
-        let reply = self.fail_over(heartbeats, |peer| &peer.calls, AFTER_FAILURE, ask).await?;
+        let (reply, _) = self.fail_over(heartbeats, |peer| &peer.calls, AFTER_FAILURE, ask).await?;
         // The leader's address may not be reachable from here. Unless it is a configured one, heartbeats stay with the
         // manager that answered.
         if peers.is_configured(&reply.leader) {
@@ -289,33 +290,36 @@ impl Managers {
     }
 
     /// Like [`Managers::agent`], without a time limit: for opening watch streams.
-    pub async fn agent_stream<T, F>(&self, call: F) -> Result<T, Status>
+    pub async fn agent_stream<T, F>(&self, call: F) -> Result<Watch<T>, Status>
     where
-        F: AsyncFn(AgentClient<Link>) -> Result<T, Status>,
+        F: AsyncFn(AgentClient<Link>) -> Result<Streaming<T>, Status>,
     {
-        self.fail_over(
-            &self.inner.current,
-            |peer| &peer.streams,
-            AFTER_FAILURE,
-            |_, link| call(agent_over(link)),
-        )
-        .await
+        let (stream, peer) = self
+            .fail_over(
+                &self.inner.current,
+                |peer| &peer.streams,
+                AFTER_FAILURE,
+                |_, link| call(agent_over(link)),
+            )
+            .await?;
+        Ok(self.watching(stream, &peer))
     }
 
-    /// Passes each message of a stream that was just opened to `take`. Ends when the stream does, or when the client
-    /// follows another history.
-    pub async fn follow<T>(&self, stream: Streaming<T>, mut take: impl FnMut(T)) -> Result<(), Status> {
-        let mut watch = self.watching(stream);
-        while let Some(message) = watch.next().await? {
-            take(message);
-        }
-        Ok(())
+    /// Opens the stream of the cluster's trust.
+    pub(crate) async fn watch_trust(&self) -> Result<Watch<Trust>, Status> {
+        let id = RequestId::new(self.delegation.clone())?;
+        let open = move |_: Arc<Peer>, link: Link| {
+            let mut client = identity_attempt(link, &id);
+            async move { client.watch_trust(WatchTrustRequest {}).await }
+        };
+        let (reply, peer) =
+            self.fail_over(&self.inner.current, |peer| &peer.calls, ASK_NEXT_AFTER, open).await?;
+        Ok(self.watching(reply.into_inner(), &peer))
     }
 
-    /// Takes a stream that was just opened.
-    pub(crate) fn watching<T>(&self, stream: Streaming<T>) -> Watch<T> {
+    fn watching<T>(&self, stream: Streaming<T>, sender: &Peer) -> Watch<T> {
         let history_changes = Box::pin(self.inner.peers.history_changes());
-        Watch { managers: self.clone(), address: self.inner.current.get(), stream, history_changes }
+        Watch { managers: self.clone(), address: sender.address.clone(), stream, history_changes }
     }
 
     /// Turns from a manager to the one that answers the heartbeats, which reaches the leader, or else to the next.
@@ -327,15 +331,15 @@ impl Managers {
         }
     }
 
-    /// Asks each manager at most once, and returns the first answer. The next one is asked when an attempt fails, or
-    /// after `ask_next_after`. Earlier attempts continue meanwhile.
+    /// Asks each manager at most once, and returns the first answer and who gave it. The next one is asked when an attempt
+    /// fails, or after `ask_next_after`. Earlier attempts continue meanwhile.
     async fn fail_over<T, F>(
         &self,
         preferred: &Preferred,
         channel: fn(&Peer) -> &Channel,
         ask_next_after: Duration,
         call: impl Fn(Arc<Peer>, Link) -> F,
-    ) -> Result<T, Status>
+    ) -> Result<(T, Arc<Peer>), Status>
     where
         F: Future<Output = Result<T, Status>>,
     {
@@ -367,7 +371,7 @@ impl Managers {
                 answer => {
                     *self.refusal() = None;
                     preferred.set(&all[index].address);
-                    return answer;
+                    return answer.map(|answer| (answer, all[index].clone()));
                 }
             }
             preferred.pass(&all[index].address, &all[(index + 1) % all.len()].address);
@@ -402,8 +406,8 @@ impl Managers {
     }
 }
 
-/// A stream from the manager at `address`.
-pub(crate) struct Watch<T> {
+/// A stream from one manager. When it ends, the client turns to another.
+pub struct Watch<T> {
     managers: Managers,
     address: String,
     stream: Streaming<T>,
@@ -411,8 +415,16 @@ pub(crate) struct Watch<T> {
 }
 
 impl<T> Watch<T> {
+    /// Passes each [message](Watch::message) to `take`.
+    pub async fn follow(mut self, mut take: impl FnMut(T)) -> Result<(), Status> {
+        while let Some(message) = self.message().await? {
+            take(message);
+        }
+        Ok(())
+    }
+
     /// The next message. `None` when the stream has ended, or the client follows another history.
-    pub(crate) async fn next(&mut self) -> Result<Option<T>, Status> {
+    pub async fn message(&mut self) -> Result<Option<T>, Status> {
         let message = tokio::select! {
             biased;
             () = &mut self.history_changes => return Ok(None),
@@ -433,6 +445,10 @@ pub fn is_distrust(status: &Status) -> bool {
 
 fn attempt(link: Link, id: &RequestId) -> Attempt {
     ClusterClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+fn identity_attempt(link: Link, id: &RequestId) -> IdentityAttempt {
+    IdentityClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
 fn agent_over(link: Link) -> AgentClient<Link> {
@@ -496,6 +512,21 @@ mod tests {
             seconds.push(began.elapsed().as_secs());
         }
         assert_eq!(seconds, [&[2][..], &[0; SHUNNED_FOR], &[1, 0]].concat());
+    }
+
+    #[tokio::test]
+    async fn the_end_of_a_stream_only_counts_against_the_manager_that_sent_it() {
+        let addresses = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
+        let managers = Managers::new(&addresses).unwrap();
+        let open = async |_| {
+            let decoder = tonic_prost::ProstDecoder::<Volume>::default();
+            Ok(Streaming::new_empty(decoder, tonic::body::Body::empty()))
+        };
+        let stream = managers.agent_stream(open).await.unwrap();
+        // Another call has moved on meanwhile.
+        managers.inner.current.set(&addresses[1]);
+        stream.follow(drop).await.unwrap();
+        assert_eq!(managers.inner.current.get(), addresses[1]);
     }
 
     #[tokio::test]

@@ -97,8 +97,9 @@ async fn a_storage_node_gets_the_list_of_all_its_copies_however_many() {
     let server = tonic::transport::Server::builder().add_service(AgentServer::new(Crowded));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     let request = v1::WatchReplicasRequest::default();
-    let watch = async |mut client: AgentClient<_>| client.watch_replicas(request.clone()).await;
-    let mut stream = managers.agent_stream(watch).await.unwrap().into_inner();
+    let watch =
+        async |mut client: AgentClient<_>| Ok(client.watch_replicas(request.clone()).await?.into_inner());
+    let mut stream = managers.agent_stream(watch).await.unwrap();
     let reply = stream.message().await.unwrap().unwrap();
     assert!(reply.encoded_len() > USUAL_MAX && reply.replicas.len() == 9400, "{} bytes", reply.encoded_len());
 }

@@ -112,14 +112,10 @@ impl Keeper {
 
     /// Follows the cluster's trust until the stream ends.
     async fn follow(&mut self) -> Result<(), Status> {
-        let watch = |mut client: crate::managers::IdentityAttempt, request| async move {
-            client.watch_trust(request).await
-        };
-        let stream = self.managers.identity(v1::WatchTrustRequest {}, watch).await?;
-        let mut stream = self.managers.watching(stream);
+        let mut stream = self.managers.watch_trust().await?;
         let mut confirmed = None;
         loop {
-            let Some(trust) = stream.next().await? else { return Ok(()) };
+            let Some(trust) = stream.message().await? else { return Ok(()) };
             self.take(trust, None).await?;
             let trust = self.managers.security().trust();
             let authorities = Some((trust.message().newest().to_vec(), trust.message().signer.clone()));
