@@ -42,7 +42,7 @@ impl Duty for Steps {
                 break;
             }
             let shrinks = self.pairs.shrink(view, volume);
-            match end_shared_fence(view, volume).or_else(|| next_step(view, volume)) {
+            match end_fence(view, volume).or_else(|| next_step(view, volume)) {
                 Some(step) => steps.push(step),
                 None if shrinks.is_empty() => steps.extend(self.stewards.next_step(view, volume, &mut slots)),
                 None => steps.extend(shrinks),
@@ -70,8 +70,7 @@ fn volumes_with_work(View { state, live, duties }: View<'_>) -> BTreeMap<VolumeI
 fn next_step(view: View<'_>, volume: &Volume) -> Option<Command> {
     let (state, attachment, report) =
         (view.state, volume.attachment.as_ref()?, view.live.current_report(volume)?);
-    end_fence(volume, attachment, report)
-        .or_else(|| sources::next_step(volume, attachment, report))
+    sources::next_step(volume, attachment, report)
         .or_else(|| commit_snapshot(state, volume, attachment, report))
         .or_else(|| enter_joint(volume, attachment, report))
         .or_else(|| finish(volume, attachment, report))
@@ -82,17 +81,15 @@ fn stage(segment: &Segment) -> Option<ChangeStage> {
     segment.change.as_ref().map(|change| change.stage)
 }
 
-/// Rule P2.
-fn end_fence(volume: &Volume, steward: &Attachment, report: &AttachmentReport) -> Option<Command> {
-    let is_done = volume.access.fencing().is_some() && report.exclusive;
-    is_done.then_some(FinishFence { volume: volume.id, epoch: steward.epoch }.into())
-}
-
-/// Rule T7. Earlier attachments stay shut out, so the report counts even if its gateway has fallen silent since.
-fn end_shared_fence(view: View<'_>, volume: &Volume) -> Option<Command> {
-    let gateway = volume.access.fencing().filter(|_| volume.settings.shared)?.clone();
-    let report = view.live.attachment_report(volume).filter(|report| report.exclusive)?;
-    Some(FinishSharedFence { volume: volume.id, gateway, epoch: report.epoch }.into())
+/// Rules P2 and T7. Earlier attachments stay shut out, so the report counts even if its gateway has fallen silent since.
+fn end_fence(view: View<'_>, volume: &Volume) -> Option<Command> {
+    let gateway = volume.access.fencing()?.clone();
+    let epoch = view.live.attachment_report(volume).filter(|report| report.exclusive)?.epoch;
+    Some(match volume.settings.shared {
+        true => FinishSharedFence { volume: volume.id, gateway, epoch }.into(),
+        // Managers before 0.4.0 know only this command.
+        false => FinishFence { volume: volume.id, epoch }.into(),
+    })
 }
 
 fn commit_snapshot(

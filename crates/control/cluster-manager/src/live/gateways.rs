@@ -225,7 +225,7 @@ impl Live {
     }
 
     /// The same, but only if it is recent and comes from the process that has the attachment. Steps of the protocol rely
-    /// on no other report.
+    /// on no other report, except for the end of a fence.
     pub(crate) fn current_report(&self, volume: &Volume) -> Option<&AttachmentReport> {
         let attachment = volume.attachment.as_ref()?;
         let gateway = self.gateways.get(&attachment.gateway)?;
