@@ -101,11 +101,6 @@ impl Troubles {
         troubles.filter(move |it| it.is_overdue() || (it.in_sync_since.is_none() && it.idle >= least))
     }
 
-    /// The volumes with troubled copies.
-    pub(super) fn volumes(&self) -> impl Iterator<Item = VolumeId> {
-        self.volumes.iter().filter(|(_, troubles)| !troubles.is_empty()).map(|(id, _)| *id)
-    }
-
     /// The copies that have been of no use for too long.
     pub(super) fn useless(&self) -> Replicas {
         let mut useless = Replicas::new();
