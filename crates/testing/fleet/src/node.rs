@@ -259,7 +259,13 @@ impl Node {
         let (created, dropped) = (ids(v1::ReplicaState::Creating), ids(v1::ReplicaState::Dropping));
         if self.layout.checks_watches {
             self.whole.update(news);
-            assert_eq!(self.whole, managers.leader().node_view(id, self.who.disk));
+            let mut fresh = managers.leader().node_view(id, self.who.disk);
+            // A snapshot raises `snapshots_to` for all volumes, but only its own is sent again.
+            for (known, fresh) in self.whole.replicas.iter().zip(&mut fresh.replicas) {
+                assert!(known.snapshots.iter().all(|snapshot| *snapshot <= known.snapshots_to), "{known:?}");
+                fresh.snapshots_to = fresh.snapshots_to.min(known.snapshots_to);
+            }
+            assert_eq!(self.whole, fresh);
         }
         if !created.is_empty() || !dropped.is_empty() {
             let report =

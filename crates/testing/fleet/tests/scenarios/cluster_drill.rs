@@ -396,8 +396,7 @@ fn an_interrupted_drill_ends_only_its_own_maintenance_and_only_once_the_fault_sh
 
 #[test]
 fn a_drill_that_is_killed_at_any_step_leaves_nothing_behind() {
-    // A watch sends only the volume that gets a snapshot, so it differs from a fresh one in the others' `snapshots_to`.
-    let world = World::start(Layout { checks_watches: false, ..THREE }, 0);
+    let world = World::start(THREE, 0);
     for turns in (10..200).step_by(12) {
         let name = format!("drill-{turns}");
         let mut drill = Drill::new(site(&world, &name), with(&[Kind::Kill, Kind::Cut]));

@@ -8,7 +8,7 @@ use quoin_fleet::Life;
 
 /// The volume `db` has a client on the first gateway.
 fn in_use() -> Fleet {
-    let mut fleet = with_monday(Layout { checks_watches: true, ..SMALL });
+    let mut fleet = with_monday(SMALL);
     fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
     fleet.run(3 * SECOND);
     fleet

@@ -4,9 +4,7 @@ use crate::*;
 use quoin_cluster::{GroupStage, Snapshot, SnapshotState, State};
 use quoin_fleet::Life;
 
-/// A watch sends only the volumes that get a snapshot, so it differs from a fresh one in the others' `snapshots_to`.
-const SMALL: Layout =
-    Layout { nodes: 3, volumes: 3, attached: 2, segments: 1, checks_watches: false, ..USUAL };
+const SMALL: Layout = Layout { nodes: 3, volumes: 3, attached: 2, segments: 1, ..USUAL };
 
 fn names(volumes: &[u64]) -> Vec<String> {
     volumes.iter().map(|number| format!("volume-{number}")).collect()

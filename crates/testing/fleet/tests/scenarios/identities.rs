@@ -21,11 +21,7 @@ fn with_authority() -> Fleet {
 
 /// The same with any number of CAs.
 pub(crate) fn with_authorities(count: u8) -> Fleet {
-    // A watch sends only the volume that gets a snapshot, so it differs from a fresh one in the others' `snapshots_to`.
-    secure(
-        start(Layout { nodes: 3, gateways: 2, volumes: 2, attached: 2, checks_watches: false, ..USUAL }),
-        count,
-    )
+    secure(start(Layout { nodes: 3, gateways: 2, volumes: 2, attached: 2, ..USUAL }), count)
 }
 
 /// Restarts the managers with so many CAs.

@@ -4,16 +4,8 @@ use crate::*;
 use quoin_cluster::Volume;
 use quoin_cluster::commands::Salvage;
 
-/// Watches send only the volume that gets a snapshot, so they differ from fresh ones in the others' `snapshots_to`.
-pub(crate) const SMALL: Layout = Layout {
-    nodes: 3,
-    gateways: 2,
-    volumes: 0,
-    attached: 0,
-    copy_bytes: 1 << 30,
-    checks_watches: false,
-    ..USUAL
-};
+pub(crate) const SMALL: Layout =
+    Layout { nodes: 3, gateways: 2, volumes: 0, attached: 0, copy_bytes: 1 << 30, ..USUAL };
 
 /// The detached volume `db` has the snapshot `monday`.
 pub(crate) fn with_monday(layout: Layout) -> Fleet {

@@ -11,9 +11,7 @@ pub(crate) const HOUR_MS: i64 = 3_600_000;
 /// 2027-01-04, 00:00 UTC.
 pub(crate) const MONDAY_MS: u64 = 1_799_020_800_000;
 
-/// A watch sends only the volume that gets a snapshot, so it differs from a fresh one in the others' `snapshots_to`.
-const SMALL: Layout =
-    Layout { nodes: 3, volumes: 2, attached: 1, segments: 1, checks_watches: false, ..USUAL };
+const SMALL: Layout = Layout { nodes: 3, volumes: 2, attached: 1, segments: 1, ..USUAL };
 
 fn start_on_monday(layout: Layout) -> Fleet {
     let mut fleet = start(layout);
@@ -284,7 +282,15 @@ fn detached_volumes_leave_stewards_for_repairs() {
 #[test]
 fn thousands_of_volumes_get_each_snapshot_once_through_leader_changes_and_clock_jumps() {
     let volumes = std::env::var("QUOIN_VOLUMES").map_or(10_000, |number| number.parse().unwrap());
-    let layout = Layout { nodes: 30, gateways: 30, volumes, attached: volumes, copy_bytes: 1 << 20, ..SMALL };
+    let layout = Layout {
+        nodes: 30,
+        gateways: 30,
+        volumes,
+        attached: volumes,
+        copy_bytes: 1 << 20,
+        checks_watches: false,
+        ..SMALL
+    };
     let mut fleet = start_on_monday(layout);
     let keep = Some(v1::Keep { within_seconds: 86_400, ..Default::default() });
     set(&mut fleet, v1::Policy { keep, ..hourly(0) });

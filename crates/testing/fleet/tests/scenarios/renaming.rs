@@ -34,8 +34,7 @@ fn a_volume_is_renamed_once_it_has_no_clients_and_its_gateway_and_nodes_learn_of
 
 #[test]
 fn a_name_must_be_valid_and_free_and_fit_the_quotas() {
-    // A watch sends only the volume that gets a snapshot, so it differs from a fresh one in the others' `snapshots_to`.
-    let mut fleet = start(Layout { nodes: 3, volumes: 3, attached: 0, checks_watches: false, ..USUAL });
+    let mut fleet = start(Layout { nodes: 3, volumes: 3, attached: 0, ..USUAL });
     assert_eq!(rename(&mut fleet, 1, "-db"), Err("invalid"));
     assert_eq!(rename(&mut fleet, 1, "volume-2"), Err("volume_exists"));
     assert_eq!(rename(&mut fleet, 9, "db"), Err("volume_gone"));

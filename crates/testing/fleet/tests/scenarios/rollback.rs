@@ -183,7 +183,7 @@ fn a_rollback_is_finished_whenever_the_leader_crashes() {
 
 #[test]
 fn a_rollback_during_another_stops_that_fill_and_has_a_mark_that_nobody_can_use() {
-    let mut fleet = with_monday(Layout { checks_watches: true, ..SMALL });
+    let mut fleet = with_monday(SMALL);
     let mark = roll_back(&mut fleet, "db@monday").mark_name;
     fleet.run(3 * SECOND);
     set_awaits_leases(&mut fleet, true);
