@@ -419,12 +419,10 @@ fn an_old_checkpoint_does_not_replace_a_lost_one() {
         checkpoint(&mut engine);
         let last = fill(&mut engine);
         checkpoint(&mut engine);
-        let newest =
-            if bytes_of(&dir, "checkpoint.0")[24] > bytes_of(&dir, "checkpoint.1")[24] { 0 } else { 1 };
         for _ in 0..laps {
             fill(&mut engine);
         }
-        damage(&dir, &format!("checkpoint.{newest}"), 50);
+        damage_last_checkpoint(&dir);
         match try_open(Arc::new(dir.process_crash()), 1) {
             // The journal since the older checkpoint is still whole, so nothing is lost.
             Ok((mut engine, _)) => assert!(laps == 0 && read(&mut engine, ONE, 0, 1) == [last]),
@@ -449,8 +447,7 @@ fn a_lost_checkpoint_is_noticed_once_its_slots_are_used_again() {
     checkpoint(&mut engine);
     write(&mut engine, ONE, 4, 16, &[4; 16]).unwrap();
     sync(&mut engine);
-    let newest = (0..2).max_by_key(|n| bytes_of(&dir, &format!("checkpoint.{n}"))[24]).unwrap();
-    damage(&dir, &format!("checkpoint.{newest}"), 50);
+    damage_last_checkpoint(&dir);
     let failed = try_open(Arc::new(dir.process_crash()), 1).err().unwrap();
     assert!(is_lost_checkpoint(&failed), "{failed}");
 }

@@ -35,3 +35,9 @@ pub(crate) fn flip(dir: &dyn Dir, name: &str, at: u64, bits: u8) {
 pub(crate) fn damage(dir: &dyn Dir, name: &str, at: u64) {
     flip(dir, name, at, 0x40);
 }
+
+/// Damages the newer of the two checkpoints.
+pub(crate) fn damage_last_checkpoint(dir: &MemDir) {
+    let newer = ["checkpoint.0", "checkpoint.1"].into_iter().max_by_key(|name| bytes_of(dir, name)[24]);
+    damage(dir, newer.unwrap(), 50);
+}
