@@ -21,6 +21,7 @@ use crate::ops::scrub::harm_of_blocks;
 use crate::startup::journal_end;
 use crate::startup::open::{BadSectors, DATA, lock, read_superblock, read_whole};
 use crate::startup::recovery;
+use crate::summary::files::SummaryFiles;
 use crate::write_back::Blocks;
 use crate::{Damage, Error, Harm, Identity};
 use quoin_disk::{Dir, File, Lock, OpenMode};
@@ -103,7 +104,8 @@ impl Offline {
             self.salt,
             self.identity.capacity_bytes / EXTENT_BYTES,
         );
-        report.end = journal_end::find_end(self.reader(), &*self.dir, &*self.data)?;
+        let applied = SummaryFiles::new(self.dir.clone(), self.salt).applied();
+        report.end = journal_end::find_end(self.reader(), applied, &*self.dir, &*self.data)?;
         report.records = report.end.0 - self.checkpoint.lsn.0;
         let mut reader = self.reader();
         reader.limit = report.end;

@@ -4,7 +4,8 @@
 //! A block that a record placed in a slot must match the record's checksum. The exception is a block that a later
 //! record, itself before the end, writes again: that record may have been applied, perhaps in part, and will be applied
 //! again. Records that a batch reports as durable are not checked, because a sync has covered their data, and every
-//! read verifies it.
+//! read verifies it. Neither are those that the summary marks as applied: a checkpoint that has since rotted may have
+//! freed their slots.
 
 use crate::device::read_around_bad_sectors;
 use crate::format::BLOCK;
@@ -41,7 +42,12 @@ struct Gap {
 }
 
 /// Returns the last record that counts. Fails if a durable one is lost.
-pub(crate) fn find_end(mut reader: Reader, dir: &dyn Dir, data: &dyn File) -> Result<Lsn, Error> {
+pub(crate) fn find_end(
+    mut reader: Reader,
+    applied: Lsn,
+    dir: &dyn Dir,
+    data: &dyn File,
+) -> Result<Lsn, Error> {
     let mut tail = Tail::default();
     while let Some((records, whole)) = reader.next_batch()? {
         records.iter().for_each(|record| tail.add(record));
@@ -53,7 +59,7 @@ pub(crate) fn find_end(mut reader: Reader, dir: &dyn Dir, data: &dyn File) -> Re
     let last = reader.end();
     reader.scan_rest(dir)?;
     reader.check_checkpoint()?;
-    tail.forget(reader.durable);
+    tail.forget(reader.durable.max(applied));
     let end = latest_outside(&tail.gaps(dir, data)?, last);
     if end < last {
         quoin_types::mark!("recovery.torn_placed_data");

@@ -54,8 +54,8 @@ impl Engine {
             reread().map_err(Error::io("reading the journal"))?;
         }
         self.write_back.data_sync.sync().map_err(Error::io("syncing data"))?;
-        let end =
-            journal_end::find_end(Reader::new(ring.clone(), self.salt, &start), &*self.dir, &*self.data)?;
+        let whole = Reader::new(ring.clone(), self.salt, &start);
+        let end = journal_end::find_end(whole, self.summaries.applied(), &*self.dir, &*self.data)?;
         let summary = uses_summary.then(|| self.summaries.load(&start, end)).flatten();
         let kept = summary.map(|summary| self.restore_summary(summary));
         let mut reader = Reader::new(ring, self.salt, &start);

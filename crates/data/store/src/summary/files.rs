@@ -66,8 +66,7 @@ impl SummaryFiles {
     /// Reads the summary of this checkpoint, whose journal ends at `journal_end`. Whatever goes wrong only means that
     /// there is none.
     pub(crate) fn load(&mut self, checkpoint: &Checkpoint, journal_end: Lsn) -> Option<Summary> {
-        if self.existing().any(|(_, file)| self.mark_in(&*file).is_some_and(|applied| applied > journal_end))
-        {
+        if self.applied() > journal_end {
             quoin_types::mark!("summary.maps_are_ahead_of_journal");
             tracing::error!("the maps may have records that the journal has lost");
             self.discard();
@@ -113,6 +112,11 @@ impl SummaryFiles {
     fn existing(&self) -> impl Iterator<Item = (usize, Arc<dyn File>)> {
         (0..NAMES.len())
             .filter_map(|index| Some((index, self.dir.open(NAMES[index], OpenMode::Existing).ok()?)))
+    }
+
+    /// The last record that an earlier process is known to have applied. So it was durable (E1).
+    pub(crate) fn applied(&self) -> Lsn {
+        self.existing().filter_map(|(_, file)| self.mark_in(&*file)).max().unwrap_or(Lsn(0))
     }
 
     fn mark_in(&self, file: &dyn File) -> Option<Lsn> {

@@ -148,6 +148,7 @@ fn a_placed_block_that_a_fold_has_replaced_does_not_end_the_journal() {
     let durable = sync(&mut engine);
     let job = engine.start_checkpoint(true).unwrap();
     while job.step().is_some() {}
+    remove_summaries(&dir);
     let (mut engine, opened) = try_open(Arc::new(dir.process_crash()), 1).unwrap();
     assert_eq!((opened.end, opened.replayed_records), (durable, 6));
     assert_line(&mut engine, 1);

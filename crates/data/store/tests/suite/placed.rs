@@ -151,6 +151,7 @@ fn a_block_of_a_later_record_is_not_damage() {
     while unfinished.step().is_some() {}
     let at = find(&dir, 2);
     // No later batch reports all of this as durable, so recovery has to check it.
+    remove_summaries(&dir);
     let expected = [[1; 3].as_slice(), &[2; 2], &[1; 11]].concat();
     let (mut engine, end) = reopened(&dir);
     assert_eq!((end, read(&mut engine, ONE, 0, 16)), (Lsn(3), expected.clone()));
@@ -174,6 +175,20 @@ fn damage_to_durable_placed_data_is_named_by_reads() {
     assert_eq!(end, Lsn(3));
     assert_eq!(try_read(&mut engine, ONE, 0, 16), Err(5));
     assert_eq!(read(&mut engine, ONE, 16, 1), [2]);
+}
+
+/// No batch reports the last writes of an idle disk as durable, and the lost checkpoint has freed the slot of the first.
+#[test]
+fn flushed_writes_survive_the_loss_of_the_checkpoint_after_them() {
+    let (dir, mut engine) = clean_disk(8);
+    write(&mut engine, ONE, 1, 0, &[1; 16]).unwrap();
+    let freed = find(&dir, 1);
+    write(&mut engine, ONE, 2, 0, &[2; 16]).unwrap();
+    checkpoint(&mut engine);
+    assert_eq!(used_extents(&engine), 1);
+    overwrite(&dir, "data", freed, &block(0));
+    damage_last_checkpoint(&dir);
+    assert_eq!(read(&mut reopened(&dir).0, ONE, 0, 16), [2; 16]);
 }
 
 /// While a volume grows, a peer may already have extents that this replica does not.

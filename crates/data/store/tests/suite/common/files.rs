@@ -41,3 +41,10 @@ pub(crate) fn damage_last_checkpoint(dir: &MemDir) {
     let newer = ["checkpoint.0", "checkpoint.1"].into_iter().max_by_key(|name| bytes_of(dir, name)[24]);
     damage(dir, newer.unwrap(), 50);
 }
+
+/// Leaves only the journal to say which records were durable.
+pub(crate) fn remove_summaries(dir: &MemDir) {
+    for name in dir.list().unwrap().iter().filter(|name| name.starts_with("summary")) {
+        dir.remove(name).unwrap();
+    }
+}

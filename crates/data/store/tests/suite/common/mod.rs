@@ -4,7 +4,7 @@ mod files;
 mod power;
 mod watched;
 
-pub(crate) use files::{bytes_of, damage, damage_last_checkpoint, find, flip, overwrite};
+pub(crate) use files::{bytes_of, damage, damage_last_checkpoint, find, flip, overwrite, remove_summaries};
 pub(crate) use power::Losses;
 pub(crate) use watched::WatchedDir;
 
