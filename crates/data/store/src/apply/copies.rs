@@ -76,26 +76,40 @@ fn bytes_of(blocks: Range<u32>) -> Range<usize> {
 
 /// Reads the blocks in one piece, with those between them. A new slot gets these, too, so that one request writes all.
 /// `buffer` is as large as a slot.
-fn copy_blocks(
-    dir: &dyn Dir,
-    data: &Blocks,
-    Copy { from, to, mask, is_to_new_slot }: Copy,
-    buffer: &mut [u8],
-) -> io::Result<()> {
+fn copy_blocks(dir: &dyn Dir, data: &Blocks, copy: Copy, buffer: &mut [u8]) -> io::Result<()> {
+    let Copy { from, to, mask, is_to_new_slot, .. } = copy;
     let span = span_of(mask);
     let is_read = data.read_at(&mut buffer[span.clone()], from.byte_offset() + span.start as u64).is_ok();
-    if is_read && is_to_new_slot {
-        data.put(to.byte_offset() + span.start as u64, &buffer[span]);
-        return Ok(());
-    }
-    for bytes in runs_of(mask).map(bytes_of) {
-        let (start, run) = (bytes.start as u64, &mut buffer[bytes]);
-        if !is_read {
-            read_one_by_one(dir, data, from.byte_offset() + start, run)?;
+    if !is_read {
+        for bytes in runs_of(mask).map(bytes_of) {
+            read_one_by_one(dir, data, from.byte_offset() + bytes.start as u64, &mut buffer[bytes])?;
         }
-        data.put(to.byte_offset() + start, run);
+    }
+    keep_intact_targets(data, &copy, buffer);
+    let put = |bytes: Range<usize>| data.put(to.byte_offset() + bytes.start as u64, &buffer[bytes]);
+    if is_read && is_to_new_slot {
+        put(span);
+    } else {
+        runs_of(mask).map(bytes_of).for_each(put);
     }
     Ok(())
+}
+
+/// Replaces wrong blocks in `buffer` by those of the target, where these are right. Replay may repeat a copy whose source
+/// has rotted since, or was freed by a checkpoint that has.
+fn keep_intact_targets(data: &Blocks, copy: &Copy, buffer: &mut [u8]) {
+    for index in runs_of(copy.mask).flatten() {
+        let is_right = |block: &[u8]| crc32fast::hash(block) == copy.checksums[index as usize];
+        let source = &mut buffer[bytes_of(index..index + 1)];
+        if is_right(source) {
+            continue;
+        }
+        let mut target = [0; BLOCK];
+        let offset = copy.to.byte_offset() + u64::from(index) * BLOCK_BYTES;
+        if data.read_at(&mut target, offset).is_ok() && is_right(&target) {
+            source.copy_from_slice(&target);
+        }
+    }
 }
 
 /// Reads the blocks one by one, so that a bad sector affects only its own block. That becomes zeros, which do not match

@@ -110,9 +110,11 @@ mod tests {
     fn a_copy_is_read_through_until_it_is_made() {
         let mut data = SlotData::default();
         data.put_run(Lsn(1), &Run { slot: Slot(3), first_block: 0, data: vec![1; 2 * BLOCK].into() });
-        data.put_copy(Lsn(2), Copy { from: Slot(3), to: Slot(4), mask: u16::MAX, is_to_new_slot: true });
+        let copy =
+            Copy { from: Slot(3), to: Slot(4), mask: u16::MAX, checksums: [0; 16], is_to_new_slot: true };
+        data.put_copy(Lsn(2), copy);
         data.put_run(Lsn(2), &Run { slot: Slot(4), first_block: 1, data: vec![2; BLOCK].into() });
-        data.put_copy(Lsn(3), Copy { from: Slot(4), to: Slot(5), mask: u16::MAX, is_to_new_slot: true });
+        data.put_copy(Lsn(3), Copy { from: Slot(4), to: Slot(5), ..copy });
         data.put_run(Lsn(3), &Run { slot: Slot(5), first_block: 3, data: vec![3; BLOCK].into() });
         assert_eq!(found(&data, Slot(5))[..4], [Ok((1, 1)), Ok((2, 1)), Err(3), Ok((3, 1))]);
         data.applied(Lsn(2), Slot(3));

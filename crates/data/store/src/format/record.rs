@@ -181,6 +181,8 @@ pub(crate) struct Copy {
     pub(crate) from: Slot,
     pub(crate) to: Slot,
     pub(crate) mask: u16,
+    /// Those of the entry, for each block of the slot.
+    pub(crate) checksums: [u32; 16],
     /// Whether `to` has nothing yet that anybody needs, so that other blocks may be overwritten, too.
     pub(crate) is_to_new_slot: bool,
 }
@@ -190,7 +192,13 @@ impl ExtentChange {
     pub(crate) fn copy(&self) -> Option<Copy> {
         let (Some(from), Cell::Entry(entry)) = (self.copy_from, &self.cell) else { return None };
         let mask = entry.own_mask() & !(self.data_mask | self.placed_mask | self.inherited_mask);
-        (mask != 0).then_some(Copy { from, to: entry.slot?, mask, is_to_new_slot: self.inherited_mask == 0 })
+        (mask != 0).then_some(Copy {
+            from,
+            to: entry.slot?,
+            mask,
+            checksums: entry.checksums,
+            is_to_new_slot: self.inherited_mask == 0,
+        })
     }
 
     /// The blocks of the entry's slot that are written when this is applied.

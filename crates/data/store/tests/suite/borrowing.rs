@@ -138,6 +138,19 @@ fn snapshots_may_be_deleted_in_any_order_whenever_the_power_fails() {
     }
 }
 
+/// The lost checkpoint has freed the slot that the fold has copied from.
+#[test]
+fn replay_from_the_older_checkpoint_keeps_a_block_whose_source_is_gone() {
+    let (dir, mut engine) = line_of(1);
+    let source = find(&dir, 1);
+    delete(&mut engine, 1);
+    checkpoint(&mut engine);
+    overwrite(&dir, "data", source, &block(0));
+    assert_line(&mut engine, 1);
+    damage_last_checkpoint(&dir);
+    assert_line(&mut restart(&dir).1, 1);
+}
+
 /// The fold's copy has replaced a placed block, and no batch says that the record of that block is durable.
 #[test]
 fn a_placed_block_that_a_fold_has_replaced_does_not_end_the_journal() {
