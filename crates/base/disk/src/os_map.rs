@@ -51,6 +51,8 @@ pub(crate) struct OsMap {
     maps: Arc<Maps>,
     /// Its number in the cache.
     id: u64,
+    /// The cache has none of its bytes from here on.
+    cached_end: AtomicU64,
     path: PathBuf,
     /// `None` if no descriptor was left.
     file: Option<OsFile>,
@@ -68,6 +70,7 @@ impl OsMap {
             maps.descriptors_left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
         Self {
             id: maps.opened.fetch_add(1, SeqCst),
+            cached_end: 0.into(),
             file: stays_open.then(|| maps.prepare(file)),
             maps,
             path,
@@ -116,6 +119,7 @@ impl OsMap {
                 return Ok(false);
             }
             part.copy_from_slice(&content[within..][..part.len()]);
+            self.cached_end.fetch_max((block + 1) * BLOCK_BYTES as u64, SeqCst);
             self.maps.cache.insert(key, content, missed_at);
         }
         Ok(true)
@@ -158,6 +162,7 @@ impl OsMap {
 
 impl Drop for OsMap {
     fn drop(&mut self) {
+        self.maps.cache.forget(self.id, 0..*self.cached_end.get_mut());
         self.maps.descriptors_left.fetch_add(self.file.is_some().into(), SeqCst);
     }
 }
@@ -285,8 +290,8 @@ impl File for OsMap {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::{Dir, OpenMode, OsDir};
-    use std::fs;
 
     /// The directory is beside this program, because a temporary one may be in memory, where nothing is evicted.
     fn dir() -> (tempfile::TempDir, OsDir) {
@@ -318,6 +323,18 @@ mod tests {
         drop(maps);
         let _again = dir.open_map("3").unwrap();
         assert_eq!(open_files(), 1);
+    }
+
+    #[test]
+    fn a_closed_map_leaves_nothing_in_the_cache() {
+        let maps = Maps::new(1, Arc::default());
+        let map = OsMap::new(tempfile::tempfile().unwrap(), PathBuf::new(), maps.clone());
+        map.set_len(3 * 4096).unwrap();
+        map.read_at(&mut [0], 2 * 4096).unwrap();
+        let key = Key { file: map.id, block: 2 };
+        assert!(maps.cache.get(key, 0, &mut []).is_ok());
+        drop(map);
+        assert!(maps.cache.get(key, 0, &mut []).is_err());
     }
 
     /// Asking may fetch what is asked about, so each answer is about other pages, and too many to arrive meanwhile.
