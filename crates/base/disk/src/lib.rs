@@ -22,7 +22,6 @@ mod lock;
 mod memory;
 mod os;
 mod os_map;
-mod processor_wait;
 mod queue;
 mod resident;
 mod write_out;

@@ -4,10 +4,10 @@ use crate::direct::Direct;
 use crate::filesystem::{self, Filesystem};
 use crate::lock::{Lock, lock_file};
 use crate::os_map::{Maps, OsMap};
-use crate::processor_wait::processor_wait;
 use crate::write_out::{start_write_out, write_out};
 use crate::{Dir, File, OpenMode, Queueing};
 use quoin_os::landing::Landing;
+use quoin_os::run_queue::RunQueue;
 use quoin_types::Moment;
 use rustix::fs::{Advice as FileAdvice, FallocateFlags, SeekFrom, fadvise, fallocate, seek};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev};
@@ -237,7 +237,7 @@ impl File for OsFile {
     }
 
     fn processor_wait(&self) -> Duration {
-        processor_wait().unwrap_or_default()
+        Duration::from_micros(RunQueue::read().map_or(0, |queue| queue.waited_us))
     }
 
     #[expect(clippy::disallowed_methods, reason = "the pause is the purpose")]

@@ -9,11 +9,13 @@
 )]
 
 pub mod clock;
+pub mod control_groups;
 pub mod freeze;
 pub mod inherited;
 pub mod landing;
 pub mod read_only;
 pub mod resources;
+pub mod run_queue;
 pub mod scheduling;
 pub mod shared;
 pub mod unread;

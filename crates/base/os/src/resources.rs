@@ -1,7 +1,7 @@
 //! How many open files this process may have, how much memory, and whether it may dump core.
 
+use crate::control_groups::ControlGroups;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::path::Path;
 
 /// The kernel's usual ceiling, which is more than any role uses. With a higher limit, some of the programs that roles
 /// start take minutes to close every possible descriptor.
@@ -31,51 +31,9 @@ pub fn open_files_max() -> usize {
 pub fn memory_bytes() -> usize {
     let machine = rustix::system::sysinfo();
     let machine = to_usize(machine.totalram).saturating_mul(to_usize(machine.mem_unit));
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    machine.min(group_memory_bytes(Path::new("/sys/fs/cgroup"), &groups).map_or(usize::MAX, to_usize))
-}
-
-/// The lowest limit of these control groups and those above them. A container may see only its own, as the root.
-fn group_memory_bytes(root: &Path, groups: &str) -> Option<u64> {
-    let of_line = |line: &str| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let (root, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            "memory" => (root.join("memory"), "memory.limit_in_bytes"),
-            _ => return None,
-        };
-        Path::new(group).ancestors().filter_map(|group| number_in(&root.join(group).join(file))).min()
-    };
-    groups.lines().filter_map(of_line).min()
-}
-
-fn number_in(file: &Path) -> Option<u64> {
-    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+    machine.min(ControlGroups::own().memory_bytes().map_or(usize::MAX, to_usize))
 }
 
 fn to_usize(number: impl TryInto<usize>) -> usize {
     number.try_into().unwrap_or(usize::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lowest_memory_limit_above_a_control_group_counts() {
-        let root = tempfile::tempdir().unwrap();
-        for (file, limit) in [
-            ("pods/memory.max", "3000\n"),
-            ("pods/one/memory.max", "max\n"),
-            ("pods/two/memory.max", "2000\n"),
-            ("memory/memory.limit_in_bytes", "1000\n"),
-        ] {
-            let file = root.path().join(file);
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(file, limit).unwrap();
-        }
-        let limit = |groups| group_memory_bytes(root.path(), groups);
-        assert_eq!(["0::/pods/one\n", "0::/pods/two\n", "0::/\n"].map(limit), [Some(3000), Some(2000), None]);
-        assert_eq!(limit("5:cpu,cpuacct:/pods/two\n4:memory:/docker/a\n"), Some(1000));
-    }
 }

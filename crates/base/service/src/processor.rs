@@ -1,12 +1,11 @@
 //! Measures for how long a thread is kept from running. Meanwhile, messages wait in its sockets, which looks like a slow
 //! network from outside. It takes one sample a second, and nothing for each request.
 
-mod kernel;
-
-use kernel::RunQueue;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use quoin_os::clock;
+use quoin_os::control_groups::ControlGroups;
+use quoin_os::run_queue::RunQueue;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
@@ -108,7 +107,7 @@ impl Meter {
     pub async fn run(&self) {
         let mut before = RunQueue::read();
         let mut before_at = clock::now();
-        let mut throttled_before_us = kernel::throttled_us();
+        let mut throttled_before_us = ControlGroups::own().throttled_us();
         loop {
             tokio::time::sleep(SAMPLE_EVERY).await;
             let now = clock::now();
@@ -116,7 +115,7 @@ impl Meter {
             if let Some((before, after)) = before.zip(after) {
                 let mut sample = between(before, after, now.since(before_at));
                 if sample.waited_us >= NOTABLE_WAIT_US {
-                    let throttled_us = kernel::throttled_us();
+                    let throttled_us = ControlGroups::own().throttled_us();
                     // The groups' time includes that of other threads.
                     sample.throttled_us =
                         throttled_us.saturating_sub(throttled_before_us).min(sample.waited_us);
