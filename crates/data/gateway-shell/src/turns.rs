@@ -6,9 +6,7 @@ use quoin_gateway::control::AttachFor;
 use quoin_gateway::core::Yielded;
 use quoin_os::clock;
 use quoin_transport::Outbox;
-use quoin_types::{Moment, VolumeId};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use quoin_types::VolumeId;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -16,53 +14,27 @@ use tokio::task::spawn_local;
 
 /// How long a storage node that does not read may hold up the next turn.
 const SEND_MAX: Duration = Duration::from_millis(50);
-/// A wait for a turn is logged once it has lasted this long.
-pub(super) const WARN_AFTER: Duration = Duration::from_secs(3);
-/// The core repeats a failed attempt much sooner than this, unless no request waits any more.
-const FORGET_AFTER: Duration = Duration::from_secs(2);
-
-/// A series of failed attempts to get a turn.
-struct Wait {
-    since: Moment,
-    failed_at: Moment,
-}
-
-impl Wait {
-    fn is_long(&self) -> bool {
-        self.failed_at.since(self.since) >= WARN_AFTER
-    }
-}
-
-/// The waits that are between two attempts.
-type Waits = Rc<RefCell<BTreeMap<VolumeId, Wait>>>;
 
 /// Runs on the first thread, and asks for the turns that any shard wants.
 pub(super) async fn ask(gateway: Rc<Gateway>, mut wanted: mpsc::UnboundedReceiver<VolumeId>) {
-    let waits = Waits::default();
     while let Some(id) = wanted.recv().await {
-        let attempt = ask_once(gateway.clone(), waits.clone(), id);
+        let attempt = ask_once(gateway.clone(), id);
         spawn_local(gateway.shell.stopping.clone().run_until_cancelled_owned(attempt));
     }
 }
 
-async fn ask_once(gateway: Rc<Gateway>, waits: Waits, id: VolumeId) {
-    let now = clock::now();
-    waits.borrow_mut().retain(|_, wait| now.since(wait.failed_at) < FORGET_AFTER);
-    let mut wait = waits.borrow_mut().remove(&id).unwrap_or(Wait { since: now, failed_at: now });
-    let has_warned = wait.is_long();
-    if let Err(error) = volumes::attach(&gateway, &AttachFor::Turn(id), None).await {
-        wait.failed_at = clock::now();
-        if wait.is_long() && !has_warned {
-            tracing::warn!(volume = %id, reason = error.message, "requests are waiting for a turn");
-        } else {
-            tracing::debug!(volume = %id, reason = error.message, "could not get a turn");
-        }
-        waits.borrow_mut().insert(id, wait);
-    } else if has_warned {
-        tracing::info!(volume = %id, "requests are no longer waiting for a turn");
-    }
+async fn ask_once(gateway: Rc<Gateway>, id: VolumeId) {
+    let attached = volumes::attach(&gateway, &AttachFor::Turn(id), None).await;
+    let failure = attached.err().map(|error| error.message);
     let shards = &gateway.shards;
-    shards.ask(shards.home(id), move |shell| shell.core.borrow_mut().on_asked_for_turn(id)).await;
+    let told = shards.ask(shards.home(id), move |shell| {
+        let mut core = shell.core.borrow_mut();
+        if let Some(reason) = failure {
+            core.on_no_turn(id, &reason, clock::now());
+        }
+        core.on_asked_for_turn(id);
+    });
+    told.await;
 }
 
 /// Lets a turn begin. As a task, it comes after the outputs that are being carried out.

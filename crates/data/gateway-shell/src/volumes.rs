@@ -1,10 +1,11 @@
 //! The calls to the cluster managers that clients cause: attaching volumes, and questions about them.
 
 use super::clients::Arriving;
-use super::{Gateway, Shell, keys, turns};
+use super::{Gateway, Shell, keys};
 use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
 use quoin_gateway::control::{AttachFor, AttachStep, Attaching, Description, OpenError, is_read_only};
+use quoin_gateway::core::LONG_WAIT_FOR_TURN;
 use quoin_gateway::shards::REPORT_MAX;
 use quoin_os::clock;
 use quoin_rpc::is_unreachable;
@@ -44,7 +45,7 @@ pub(super) async fn attach(
     let mut lock = None;
     let begun = clock::now();
     // The core asks again for requests that wait. Their attempt ends only so that the reason can be logged.
-    let wait_max = if matches!(client, AttachFor::Turn(_)) { turns::WARN_AFTER } else { TURN_MAX };
+    let wait_max = if matches!(client, AttachFor::Turn(_)) { LONG_WAIT_FOR_TURN } else { TURN_MAX };
     loop {
         step = match step {
             AttachStep::Ask => ask(gateway, attaching.clone(), lock.is_some()).await?,

@@ -34,7 +34,7 @@ pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRe
 pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
 pub(crate) use turns::Waiting;
-pub use turns::{Published, Yielded};
+pub use turns::{LONG_WAIT_FOR_TURN, Published, Yielded};
 pub use view::{View, ViewedVolume};
 pub use volume::{Attachment, Encryption, FillReport, SourceKey, SourceSpec, VolumeSpec};
 

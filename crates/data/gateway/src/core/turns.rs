@@ -12,6 +12,10 @@ use quoin_api::measured::Period;
 use quoin_cipher::Cipher;
 use quoin_types::{Epoch, Moment, VolumeId, mark};
 use shared::Stage;
+use std::time::Duration;
+
+/// A wait for a turn is logged once it has lasted this long.
+pub const LONG_WAIT_FOR_TURN: Duration = Duration::from_secs(3);
 
 /// A shared volume that is published to this gateway, as the managers' view shows it.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +53,9 @@ impl Core {
             shared.size_bytes = spec.size_bytes;
         }
         shared.grow(spec.size_bytes, &mut self.outputs);
+        if std::mem::take(&mut shared.has_warned) {
+            tracing::info!(volume = %id, "requests are no longer waiting for a turn");
+        }
         shared.stage = Stage::Starting;
         shared.turn = turn;
         shared.must_yield = false;
@@ -81,6 +88,18 @@ impl Core {
     pub fn requests_awaiting_turn(&self) -> usize {
         let waiting = self.shared.values().filter(|shared| !matches!(shared.stage, Stage::Serving(_)));
         waiting.map(|shared| shared.queue.len()).sum()
+    }
+
+    /// Logs why an attempt to get a turn has failed. Each long wait gets one warning.
+    pub fn on_no_turn(&mut self, id: VolumeId, reason: &str, now: Moment) {
+        let Some(shared) = self.shared.get_mut(&id) else { return };
+        let is_long = shared.has_yielded() && shared.queue.longest_wait(now) >= LONG_WAIT_FOR_TURN;
+        if is_long && !shared.has_warned {
+            shared.has_warned = true;
+            tracing::warn!(volume = %id, reason, "requests are waiting for a turn");
+        } else {
+            tracing::debug!(volume = %id, reason, "could not get a turn");
+        }
     }
 
     /// The attempt that an [`Output::AskForTurn`] began has ended, with or without success.
@@ -131,6 +150,7 @@ impl Core {
         for (id, shared) in self.shared.iter_mut().filter(|(_, shared)| shared.is_busy()) {
             // T5
             shared.queue.refuse(|request| !request.is_open.get(), &mut self.outputs);
+            shared.has_warned &= shared.has_waiting();
             shared.ask_if_due(now, &mut self.outputs);
             if !shared.has_yielded() {
                 self.awake.insert(*id);

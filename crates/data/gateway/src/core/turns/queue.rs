@@ -7,6 +7,7 @@ use quoin_types::Moment;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// A client's request.
 #[derive(Debug)]
@@ -43,6 +44,10 @@ impl Queue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.requests.is_empty()
+    }
+
+    pub(super) fn longest_wait(&self, now: Moment) -> Duration {
+        self.requests.front().map_or(Duration::ZERO, |request| now.since(request.arrived))
     }
 
     pub(super) fn memory(&self) -> &Share {

@@ -55,6 +55,8 @@ pub(in crate::core) struct SharedVolume {
     /// Whether the shell is asking for a turn, and when it may begin its next attempt.
     pub(super) is_asking: bool,
     pub(super) ask_at: Moment,
+    /// Whether the log has a warning about the present wait.
+    pub(super) has_warned: bool,
     /// During a turn, the attachment has these three, and those here are blank.
     pub(super) throttle: Throttle,
     pub(in crate::core) meter: Box<Meter>,
@@ -74,6 +76,7 @@ impl SharedVolume {
             active_at: now,
             is_asking: false,
             ask_at: now,
+            has_warned: false,
             throttle: Throttle::default(),
             meter: Box::new(Meter::new(now)),
             freezers: BTreeSet::new(),
