@@ -12,6 +12,8 @@ const HINT: &str = "a profile needs the lines `aws_access_key_id = …` and `aws
 /// The last is the token's former name, which some programs still write.
 const NAMES: [&str; 4] =
     ["aws_access_key_id", "aws_secret_access_key", "aws_session_token", "aws_security_token"];
+/// A setting with one of these in its name says how to sign in, even if it is mistyped or we do not support it.
+const SIGN_IN_WORDS: [&str; 4] = ["aws_", "credential_", "sso_", "login_"];
 /// Lines before the first heading belong to it too.
 const DEFAULT: &str = "default";
 
@@ -19,6 +21,8 @@ const DEFAULT: &str = "default";
 struct Profile<'a> {
     /// In the order of [`NAMES`].
     values: [Option<&'a str>; 4],
+    /// Whether it is meant to provide credentials, and not only settings such as a region.
+    signs_in: bool,
     /// What is wrong with it. That only matters if it is chosen.
     fault: Option<String>,
 }
@@ -31,7 +35,7 @@ pub(crate) fn read_credentials(path: &Path, profile: Option<&str>) -> Result<Aws
     let with_keys: Vec<&str> =
         all.iter().filter(|(_, one)| one.values[0].is_some()).map(|(name, _)| *name).collect();
     // A fault in the default profile must not make us somebody else.
-    let has_default = with_keys.contains(&DEFAULT) || all[DEFAULT].fault.is_some();
+    let has_default = all[DEFAULT].signs_in || all[DEFAULT].fault.is_some();
     let name = match (profile, with_keys.as_slice()) {
         (Some(name), _) => name,
         _ if has_default || with_keys.is_empty() => DEFAULT,
@@ -46,6 +50,7 @@ pub(crate) fn read_credentials(path: &Path, profile: Option<&str>) -> Result<Aws
             secret_key: secret_key.to_owned(),
             token: token.or(former).map(str::to_owned),
         }),
+        Some(_) if name == DEFAULT => Err(refusal("are incomplete in the default profile")),
         Some(_) => Err(refusal("are incomplete")),
     }
 }
@@ -72,6 +77,7 @@ impl<'a> Profile<'a> {
         let invalid = || format!("are not valid in line {number}");
         let (name, value) = line.split_once(['=', ':']).ok_or_else(invalid)?;
         let name = name.trim().to_ascii_lowercase();
+        self.signs_in |= SIGN_IN_WORDS.into_iter().any(|word| name.contains(word));
         if name == "role_arn" {
             return Err(format!("name a role in line {number}, but only keys can be used"));
         }

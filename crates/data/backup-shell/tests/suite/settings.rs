@@ -72,6 +72,24 @@ fn credentials_are_read_as_other_tools_write_them_and_never_shown() {
 }
 
 #[test]
+fn a_default_profile_that_cannot_be_used_is_not_replaced_by_another() {
+    let home = Home::new();
+    let other = format!("[other]\naws_access_key_id = other\naws_secret_access_key = {SECRET}\n");
+    for lines in [
+        "aws_acces_key_id = me\naws_secret_access_key = mine",
+        "aws_access_key_id =\naws_secret_access_key =",
+        "export AWS_ACCESS_KEY_ID=me\nexport AWS_SECRET_ACCESS_KEY=mine",
+        "credential_process = program",
+        "sso_session = company",
+    ] {
+        home.write("credentials", &format!("[default]\n{lines}\n{other}"));
+        let error = client(&home, "credentials_file = 'credentials'").expect_err(lines);
+        assert!(error.contains("incomplete in the default profile"), "{lines}: {error}");
+        client(&home, "credentials_file = 'credentials'\ncredentials_profile = 'other'").unwrap();
+    }
+}
+
+#[test]
 fn a_wrong_setting_is_named_but_its_value_is_not_shown() {
     let home = Home::new();
     let s3 = |line: &str| format!("url = 's3://bucket'\ncredentials_file = 'credentials'\n{line}");
