@@ -56,7 +56,9 @@ impl KeyError {
                 format!("run `{} {name}` as the same user to see its errors", program.display())
             }
             Cause::Slow(_) => "check the service that `key_command` asks, and try again".to_owned(),
-            Cause::Malformed(_) => "`quoin key generate` makes a key".to_owned(),
+            Cause::Malformed(_) => {
+                "save only its digits, in UTF-8; a new key cannot open existing volumes".to_owned()
+            }
             Cause::Unwrap(_, UnwrapError::WrongKey) => {
                 "bring back the original key; a new key needs a new name and `quoin volume rewrap`".to_owned()
             }

@@ -183,6 +183,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_hint_for_a_malformed_volume_key_warns_against_a_new_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store(dir.path(), "");
+        let wrapped = store.wrap(&name("a"), None).await.unwrap();
+        let utf_16: Vec<u8> = "a1".repeat(32).encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(dir.path().join("a"), utf_16).unwrap();
+        let hint = store.unwrap(&wrapped).await.unwrap_err().hint();
+        assert!(hint.contains("UTF-8") && hint.contains("cannot open existing volumes"), "{hint}");
+    }
+
+    #[tokio::test]
     async fn a_process_that_fetches_a_key_dumps_no_core() {
         let dir = tempfile::tempdir().unwrap();
         // The command inherits the limit.
