@@ -20,7 +20,8 @@ pub fn random<const N: usize>() -> [u8; N] {
 }
 
 pub(crate) fn read_key(path: &Path) -> Result<Key, Error> {
-    const HINT: &str = "`key_file` must name a file that `quoin key generate` has written";
+    const HINT: &str = "`key_file` must name a file with 64 hexadecimal digits, as from `quoin key generate`; a new \
+                        key cannot open existing backups";
     quoin_os::resources::forbid_core_dumps();
     let key = Key::from_file(&read_text(path, SECRET_BYTES_MAX, HINT)?);
     key.ok_or_else(|| Error::settings(format!("{} is not a key file", path.display()), HINT))
@@ -28,7 +29,8 @@ pub(crate) fn read_key(path: &Path) -> Result<Key, Error> {
 
 /// The key with which the server encrypts (SSE-C), in base64.
 pub(crate) fn read_customer_key(path: &Path) -> Result<String, Error> {
-    const HINT: &str = "`customer_key_file` must have 32 bytes in base64, as from `openssl rand -base64 32`";
+    const HINT: &str = "`customer_key_file` must have 32 bytes in base64, as from `openssl rand -base64 32`; a new key \
+                        cannot open existing backups";
     let text = read_text(path, SECRET_BYTES_MAX, HINT)?;
     let digits = text.trim().strip_suffix('=').unwrap_or_default();
     if digits.len() != 43 || !digits.chars().all(|c| c.is_ascii_alphanumeric() || "+/".contains(c)) {

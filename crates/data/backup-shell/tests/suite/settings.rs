@@ -124,6 +124,17 @@ fn a_wrong_setting_is_named_but_its_value_is_not_shown() {
     }
 }
 
+#[tokio::test]
+async fn the_hint_for_a_malformed_repository_key_warns_against_a_new_one() {
+    let lines = format!("{BUCKET}credentials_file = 'credentials'\ncustomer_key_file = 'customer'");
+    for file in ["key", "customer"] {
+        let home = Home::new();
+        home.write(file, &format!("\"{}\"", "5a".repeat(32)));
+        let error = home.settings(&lines).unwrap().check_files().await.unwrap_err();
+        assert!(format!("{error:?}").contains("cannot open existing backups"), "{error:?}");
+    }
+}
+
 #[test]
 fn a_key_for_the_server_is_checked_and_never_shown() {
     let home = Home::new();
