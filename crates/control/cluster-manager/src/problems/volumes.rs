@@ -60,7 +60,7 @@ pub(super) fn find<'a>(
 fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Finding> {
     let own = |problem: Problem| Subject::Volume(volume.id).has(problem);
     let blame = Blame::of(view, volume, message);
-    let missing = missing_replicas(view, message);
+    let missing = missing_replicas(view, volume, message);
     let lacks_majority = matches!(missing, Some((Rank::Stalled, _)));
     let why_behind = [blame.gateway.as_slice(), blame.behind.as_slice(), blame.lost.as_slice()]
         .into_iter()
@@ -94,7 +94,7 @@ fn fencing(view: &View<'_>, volume: &Volume) -> Option<Problem> {
 
 /// One line per volume, about the segment that has lost the most. In a joint configuration, the former and the next
 /// voters are judged separately.
-fn missing_replicas(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
+fn missing_replicas(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
     let is_lost = |replica: &v1::Replica| {
         matches!(replica.health(), v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed)
     };
@@ -109,12 +109,17 @@ fn missing_replicas(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
     let (rank, consequence) = match tally.shortfall() {
         _ if message.silent_gateway().is_some() => (Rank::Endangered, "that was the last report".to_owned()),
         0 => (Rank::Endangered, "reads and writes continue".to_owned()),
+        1 if lost == 1 => (Rank::Stalled, "writes wait until it is back".to_owned()),
         1 => (Rank::Stalled, "writes wait until one is back".to_owned()),
         more => (Rank::Stalled, format!("writes wait until {more} are back")),
     };
-    let (copies, are) = (copies(of), if lost == 1 { "is" } else { "are" });
-    let text =
-        format!("volume {}: {lost} of {copies} {are} missing ({}): {consequence}", message.name, reasons);
+    let subject = match lost {
+        // An outdated copy has no vote, but its owner still counts it.
+        1 if of == 1 && volume.has_outdated() => "its only up-to-date copy is".to_owned(),
+        1 => format!("1 of {} is", copies(of)),
+        _ => format!("{lost} of {} are", copies(of)),
+    };
+    let text = format!("volume {}: {subject} missing ({reasons}): {consequence}", message.name);
     Some((rank, text.into()))
 }
 

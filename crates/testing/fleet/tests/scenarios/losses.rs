@@ -226,6 +226,17 @@ fn the_last_copy_outlives_whatever_is_tried_and_is_salvaged() {
 }
 
 #[test]
+fn a_volume_with_an_outdated_copy_is_not_said_to_have_only_one() {
+    let mut fleet = with_volume(2, 1, 0);
+    lose(&mut fleet, &[1]);
+    lose(&mut fleet, &[2]);
+    assert_says(
+        &fleet,
+        "its only up-to-date copy is missing (node-2 unreachable): writes wait until it is back",
+    );
+}
+
+#[test]
 fn another_disk_does_not_push_out_the_last_copy() {
     let mut fleet = with_volume(2, 1, 0);
     lose(&mut fleet, &[1]);
