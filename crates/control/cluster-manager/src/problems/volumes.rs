@@ -127,9 +127,8 @@ fn missing_replicas(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> O
 fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
     let name = &volume.name;
     let Some(attachment) = &volume.attachment else {
-        let text = format!(
-            "volume {name}: its last gateway did not detach cleanly, and its copies have not been checked yet"
-        );
+        // The state does not say why: a gateway may have failed, but a repair, a salvage or a rebuild leaves this, too.
+        let text = format!("volume {name}: its copies may differ, and no gateway has checked them yet");
         return volume.dirty.then_some((Rank::Endangered, text.into()));
     };
     if let Some(gateway) = message.silent_gateway() {

@@ -201,6 +201,17 @@ fn operators_can_do_without_an_outdated_copy_while_the_other_one_is_there() {
 }
 
 #[test]
+fn no_gateway_is_blamed_for_copies_that_a_salvage_leaves_unchecked() {
+    let mut fleet = with_volume(3, 0, 0);
+    detach(&mut fleet);
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.life = Life::Dead);
+    lose(&mut fleet, &[1, 2]);
+    let plan = salvage(&mut fleet, None).unwrap();
+    salvage(&mut fleet, Some(plan)).unwrap();
+    assert_says(&fleet, "volume db: its copies may differ, and no gateway has checked them yet");
+}
+
+#[test]
 fn the_last_copy_outlives_whatever_is_tried_and_is_salvaged() {
     let mut fleet = with_volume(2, 1, 1);
     lose(&mut fleet, &[1]);
