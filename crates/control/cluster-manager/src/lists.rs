@@ -2,6 +2,7 @@
 
 use crate::member::Refused;
 use crate::problems::{self, Scope, Triage};
+use crate::remains::Remains;
 use crate::safety::{self, Safety};
 use crate::view::{View, cluster_id, stored_volume};
 use quoin_api::v1;
@@ -53,6 +54,7 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
         ),
     };
     let (mut page, mut items) = (v1::ListVolumesReply::default(), 0);
+    let triage = Triage::new(view);
     let wanted = wanted.filter(|volume| request.with_retained || volume.retained.is_none());
     for volume in wanted.filter(|volume| selectors.iter().all(|label| label.matches(&volume.settings.labels)))
     {
@@ -64,7 +66,17 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
         }
         let segments = if request.without_segments { &[] } else { volume.segments.as_slice() };
         items += segments.len() * volume.settings.replicas as usize + volume.snapshots.len();
-        page.volumes.push(view.volume_with(volume, segments));
+        let mut message = view.volume_with(volume, segments);
+        // Without segments or a gateway's word, nothing else shows that a volume has lost its majority.
+        if request.without_segments
+            && !volume.deleting
+            && volume.serving().is_none()
+            && triage.may_endanger(volume)
+        {
+            items += state.outline(volume).members as usize;
+            message.set_remedy(Remains::of(*view, volume).remedy());
+        }
+        page.volumes.push(message);
     }
     Ok(page)
 }

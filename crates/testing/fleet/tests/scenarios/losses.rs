@@ -169,6 +169,17 @@ fn an_outdated_copy_that_catches_up_first_ends_the_rebuild() {
 }
 
 #[test]
+fn a_list_without_segments_tells_of_a_detached_volume_without_a_majority() {
+    let mut fleet = with_volume(3, 0, 0);
+    detach(&mut fleet);
+    for (node, expected) in [(1, Remedy::Unspecified), (2, Remedy::Salvage)] {
+        lose(&mut fleet, &[node]);
+        let request = v1::ListVolumesRequest { without_segments: true, ..Default::default() };
+        assert_eq!(fleet.call(request).unwrap().volumes[0].remedy(), expected);
+    }
+}
+
+#[test]
 fn an_outdated_copy_that_has_failed_is_made_again_on_its_node() {
     let mut fleet = with_volume(2, 1, 0);
     let failed: BTreeSet<u64> =
