@@ -272,11 +272,23 @@ fn group(group: v1::SnapshotGroup) -> String {
 
 /// A volume's state, coloured.
 pub(crate) fn volume_state(volume: &v1::Volume, paint: Paint) -> String {
+    // A missing source has its own words.
+    if volume.state() == v1::VolumeState::Ready && volume.source_trouble.is_empty() && is_stalled(volume) {
+        return paint.mood(Mood::Bad, "unavailable");
+    }
     if let Some(activity) = words::activity(volume).filter(|_| volume.state() == v1::VolumeState::Ready) {
         return paint.mood(if volume.source_trouble.is_empty() { Mood::Watch } else { Mood::Bad }, &activity);
     }
     let mood = if volume.state() == v1::VolumeState::Ready { Mood::Good } else { Mood::Watch };
     paint.mood(mood, words::volume_state(volume.state()))
+}
+
+/// Whether clients have to wait. Those of a silent gateway may well be working.
+fn is_stalled(volume: &v1::Volume) -> bool {
+    match &volume.attachment {
+        Some(attachment) if !attachment.steward => !attachment.available && !attachment.silent,
+        _ => volume.remedy() != v1::Remedy::Unspecified,
+    }
 }
 
 /// Which gateway has the volume, and whether it can serve it.
@@ -334,6 +346,21 @@ mod tests {
         assert_eq!(node(v1::NodeMode::Cordoned, None), "online, cordoned");
         assert_eq!(node(v1::NodeMode::Draining, Some(7)), "online, draining, 7 left");
         assert_eq!(node(v1::NodeMode::Draining, Some(0)), "online, drained");
+    }
+
+    #[test]
+    fn a_volume_that_cannot_be_used_is_not_ready() {
+        let state = |volume: &v1::Volume| volume_state(volume, Paint::none());
+        let mut volume = a_status().volumes.remove(0);
+        assert_eq!(state(&volume), "ready");
+        volume.attachment.as_mut().unwrap().available = false;
+        assert_eq!(state(&volume), "unavailable");
+        volume.attachment.as_mut().unwrap().silent = true;
+        assert_eq!(state(&volume), "ready", "its clients may well be working");
+        volume.attachment = None;
+        assert_eq!(state(&volume), "ready");
+        volume.set_remedy(v1::Remedy::Salvage);
+        assert_eq!(state(&volume), "unavailable");
     }
 
     #[test]
