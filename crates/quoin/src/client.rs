@@ -96,8 +96,7 @@ impl Client {
         }
         let refusal = Refusal::from(&status);
         let tried = self.managers.addresses().join(", ");
-        let reason = system_error(&status).map_or_else(|| refusal.message.clone(), ToString::to_string);
-        let message = format!("no cluster manager could answer ({tried}): {reason}");
+        let message = format!("no cluster manager could answer ({tried}): {}", refusal.message);
         Refusal { message, ..refusal }.into_status(Code::Unavailable)
     }
 
@@ -105,13 +104,6 @@ impl Client {
     pub(crate) fn is_json(&self) -> bool {
         self.output == Output::Json
     }
-}
-
-/// Why a connection has failed. The status's own message does not tell a stopped manager from a missing route.
-fn system_error(status: &Status) -> Option<&std::io::Error> {
-    std::iter::successors(std::error::Error::source(status), |error| (*error).source())
-        .filter_map(|error| error.downcast_ref::<std::io::Error>())
-        .find(|error| error.raw_os_error().is_some())
 }
 
 /// The dev cluster in this directory. After `sudo -u`, the working directory is often one that cannot be searched.

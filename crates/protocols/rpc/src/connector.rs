@@ -8,11 +8,13 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use quoin_identity::{HandshakeError, Link, Origin, Protocol, Security};
 use quoin_types::identity::Role;
+use std::error::Error;
 use std::io;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
-use tonic::{Code, Status};
+use tonic::{Code, Status, TimeoutExpired};
 
 /// Connects to servers of one role.
 #[derive(Clone)]
@@ -75,9 +77,23 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Tells a server that answers but cannot be trusted from one that does not answer.
+/// Replaces words like "transport error", which do not tell a stopped server from a frozen one or a missing route.
+fn with_root_cause(status: Status) -> Status {
+    let Some(cause) = std::iter::successors(status.source(), |error| (*error).source()).last() else {
+        return status;
+    };
+    let is_late = cause.is::<TimeoutExpired>()
+        || cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::TimedOut);
+    let message = if is_late { "operation timed out".to_owned() } else { cause.to_string() };
+    let mut explained = Status::new(status.code(), message);
+    // Callers know a broken connection by its source.
+    explained.set_source(Arc::new(status));
+    explained
+}
+
+/// Says why a connection has failed, and tells a server that cannot be trusted from one that does not answer.
 pub fn explain(status: Status, server: Role, address: &str) -> Status {
-    let Some(cause) = HandshakeError::cause_of(&status) else { return status };
+    let Some(cause) = HandshakeError::cause_of(&status) else { return with_root_cause(status) };
     let (code, hint) = match cause {
         HandshakeError::Untrusted(untrusted) => (
             untrusted.code(),

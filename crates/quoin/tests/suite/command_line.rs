@@ -126,6 +126,21 @@ fn nobody_to_ask_is_code_4_and_json_errors_are_json() {
 }
 
 #[test]
+fn a_frozen_manager_is_told_from_a_stopped_one() {
+    let directory = tempfile::tempdir().unwrap();
+    // The kernel accepts connections for a frozen process, too.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = frozen.local_addr().unwrap().to_string();
+    let fails_with = |reason: &str| {
+        let output = quoin(directory.path()).args(["status", "--manager", &address]).output().unwrap();
+        assert!(output.status.code() == Some(4) && stderr(&output).contains(reason), "{}", stderr(&output));
+    };
+    fails_with("timed out");
+    drop(frozen);
+    fails_with("Connection refused");
+}
+
+#[test]
 fn a_flag_overrides_a_variable_and_a_variable_the_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = "id = 1\ndata_dir = 'd'\npeers = ['1=a:1']\ntick = 'from-file'\n";
