@@ -5,8 +5,12 @@ use std::fs;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
+
+/// The default of the gateway's `socket_mode`. It warns of a socket with another mode.
+const SOCKET_MODE: u32 = 0o660;
 
 /// Opens the sockets. A Unix socket left by an earlier supervisor is removed, because this one has locked the
 /// directory.
@@ -19,9 +23,8 @@ pub(crate) fn open(
         TcpListener::bind(tcp).map_err(|error| Failure::io(format_args!("serve NBD at {tcp}"), &error))?;
     let mut sockets = vec![OwnedFd::from(listener)];
     if let Some(path) = unix {
-        let bound = remove(path).and_then(|()| UnixListener::bind(path));
-        let listener =
-            bound.map_err(|error| Failure::io(format_args!("serve NBD at {}", path.display()), &error))?;
+        let listener = bind_unix(path)
+            .map_err(|error| Failure::io(format_args!("serve NBD at {}", path.display()), &error))?;
         sockets.push(listener.into());
     }
     if let Some(address) = iscsi {
@@ -30,6 +33,13 @@ pub(crate) fn open(
         sockets.push(listener.into());
     }
     Ok(sockets)
+}
+
+fn bind_unix(path: &Path) -> io::Result<UnixListener> {
+    remove(path)?;
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(SOCKET_MODE))?;
+    Ok(listener)
 }
 
 fn remove(path: &Path) -> io::Result<()> {
@@ -42,6 +52,14 @@ fn remove(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_socket_has_the_mode_that_the_gateway_expects() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("nbd.sock");
+        open("127.0.0.1:0".parse().unwrap(), Some(&path), None).unwrap();
+        assert_eq!(rustix::fs::stat(&path).unwrap().st_mode & 0o777, 0o660);
+    }
 
     #[test]
     fn a_socket_left_by_an_earlier_supervisor_is_replaced() {
