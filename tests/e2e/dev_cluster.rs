@@ -14,11 +14,12 @@ fn ctrl_c_stops_everything_with_0_and_the_next_start_brings_the_same_data_until_
     assert_eq!(processes::of_dir(&dev.dir()), [0; 0], "nothing is left running");
     assert!(dev.output().ends_with("stopped\n"), "{}", dev.output());
 
-    dev.start_again(&[]);
+    dev.start_again(&["--nodes", "4"]);
     assert_eq!(dev.uri(), uri);
     assert!(dev.nbd().read(123_456, 65_536).unwrap() == content);
     let before = dev.status()["cluster_id"].clone();
     dev.interrupt().ok();
+    assert!(dev.output().contains("dev kill storage-node-3"), "node 4 has no copy: {}", dev.output());
 
     dev.start_again(&["--reset", "--size", "128MiB"]);
     assert_ne!(dev.status()["cluster_id"], before);

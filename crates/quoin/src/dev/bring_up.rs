@@ -35,6 +35,13 @@ pub(crate) struct BringUp {
     deadline: Instant,
 }
 
+/// A cluster that is up.
+pub(crate) struct Ready {
+    pub(crate) volume: Volume,
+    /// The number of a storage node with a copy of it.
+    pub(crate) holder: u32,
+}
+
 impl BringUp {
     pub(crate) fn new(
         layout: &Layout,
@@ -49,7 +56,7 @@ impl BringUp {
     }
 
     /// Returns when a client can use the volume, and back it up.
-    pub(crate) async fn run(&self) -> Result<Volume, Failure> {
+    pub(crate) async fn run(&self) -> Result<Ready, Failure> {
         let leader = self.wait("a leader among the cluster managers", async || self.leader().await).await?;
         self.say.progress(&format!("cluster managers: the leader is {leader}"));
         self.wait("the storage nodes", async || self.nodes().await).await?;
@@ -72,7 +79,18 @@ impl BringUp {
         for mover in self.state.of(Role::Mover) {
             self.wait("the mover", async || probe::http(mover.admin, "/readyz").await).await?;
         }
-        Ok(volume)
+        let holder = self.wait("the storage nodes", async || self.holder(&volume).await).await?;
+        Ok(Ready { volume, holder })
+    }
+
+    /// Nodes get their ids in the order in which they register, so only their names lead to their numbers.
+    async fn holder(&self, volume: &Volume) -> Result<u32, String> {
+        let copies = || volume.segments.iter().take(1).flat_map(|segment| &segment.replicas);
+        let mut nodes = self.status().await?.nodes;
+        nodes.retain(|node| copies().any(|copy| copy.node == node.id));
+        let members = self.state.of(Role::StorageNode);
+        let holders = members.filter(|member| nodes.iter().any(|node| node.name == member.name));
+        Ok(holders.map(|member| member.n).max().unwrap_or(1))
     }
 
     /// Asks until the answer is yes. If that takes long, it says why not; if it takes too long, that is the error.

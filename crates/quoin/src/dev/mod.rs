@@ -29,12 +29,11 @@ use crate::failure::Failure;
 use crate::options::gateway::check_access_file;
 use crate::units::size::Size;
 use crate::view::{Report, words};
-use bring_up::BringUp;
+use bring_up::{BringUp, Ready};
 use clap::{Args, Subcommand};
 use control::{Action, Request};
 use layout::Layout;
 use member::{RespawnRoles, Role};
-use quoin_api::v1::Volume;
 use quoin_types::Durability;
 use say::Say;
 use signals::Signals;
@@ -196,10 +195,10 @@ async fn serve(
         tokio::select! {
             () = signals.stop.cancelled() => return Ok(()),
             Some(event) = received.recv() => supervisor.handle(event)?,
-            volume = &mut coming_up, if !is_up => {
+            ready = &mut coming_up, if !is_up => {
                 is_up = true;
                 supervisor.is_up();
-                supervisor.announce_ready(&volume?, console);
+                supervisor.announce_ready(&ready?, console);
             }
         }
     }
@@ -250,7 +249,8 @@ impl RespawnRoles {
 
 impl Supervisor {
     /// Says that the cluster is ready, and suggests commands to try.
-    fn announce_ready(&self, volume: &Volume, console: &str) {
+    fn announce_ready(&self, ready: &Ready, console: &str) {
+        let Ready { volume, holder } = ready;
         let uri = self.state.uri();
         let program = program();
         let is_default = std::fs::canonicalize(DEV_DIR).is_ok_and(|dir| dir == self.layout.dir());
@@ -262,14 +262,13 @@ impl Supervisor {
         if self.state.secure && !is_default {
             managers.push_str(&format!(" --identity {}", self.layout.ca().display()));
         }
-        let victim = self.state.of(Role::StorageNode).last().map_or(1, |node| node.n);
         let writes = (volume.size_bytes / 65536).clamp(1, 16384);
         let fill = format!("qemu-img bench -w -f raw -t none -s 65536 -d 16 -c {writes} {uri}");
         let unix_uri = self.layout.nbd_socket(1).map(|socket| unix_uri(&self.state.volume, &socket));
         let iscsi_uri = self.state.portal.uri(volume);
         let mut commands = vec![
             ("fill it", fill),
-            ("kill a storage node meanwhile", format!("{program} dev kill storage-node-{victim}{dir}")),
+            ("kill a storage node meanwhile", format!("{program} dev kill storage-node-{holder}{dir}")),
             ("look at the status", format!("{program} status{managers}")),
         ];
         commands
