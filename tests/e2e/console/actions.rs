@@ -56,7 +56,7 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
     carry_out(
         &browser,
         &[(new_name, "db"), ("Size", "64MiB")],
-        "quoin volume create db --size 64MiB --copies 3",
+        "quoin volume create db --size 64MiB",
         "Create a volume",
     );
     fill(&dev, "db", 1);

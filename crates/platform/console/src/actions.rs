@@ -13,6 +13,8 @@ pub(crate) struct Field {
     pub(crate) label: &'static str,
     pub(crate) help: &'static str,
     pub(crate) default: &'static str,
+    /// If it is left empty, the command goes without the option `--key`.
+    pub(crate) is_optional: bool,
 }
 
 /// In `effect` and `command`, `{key}` stands for a field, or for a parameter of the link that leads to the action.
@@ -28,7 +30,7 @@ pub(crate) struct Action {
 }
 
 const fn field(key: &'static str, label: &'static str, help: &'static str, default: &'static str) -> Field {
-    Field { key, label, help, default }
+    Field { key, label, help, default, is_optional: false }
 }
 
 const fn action(
@@ -47,12 +49,17 @@ const fn dangerous(typed: &'static str, action: Action) -> Action {
 
 const NEW_NAME: Field = field("name", "Name of the new volume", "It is also the name of its NBD export.", "");
 const COPIES: Field = field("copies", "Copies", "With three, any one machine can fail.", "3");
+/// Only the managers know what suits the cluster.
+const NEW_COPIES: Field = Field {
+    is_optional: true,
+    ..field("copies", "Copies", "Leave it empty for three, or for two on two servers with a witness.", "")
+};
 
 const ACTIONS: [Action; 16] = [
     action(
         "create",
         "Create a volume",
-        &[NEW_NAME, field("size", "Size", "For example 10GiB.", ""), COPIES],
+        &[NEW_NAME, field("size", "Size", "For example 10GiB.", ""), NEW_COPIES],
         "This creates the empty volume {name} with a size of {size}. It takes space only as it is written.",
         "volume create {name} --size {size} --copies {copies}",
     ),
@@ -274,7 +281,13 @@ impl<'a> Asked<'a> {
             };
             Err(Trouble::new(format!("{label}: {flaw}.")))
         };
-        std::iter::once("quoin").chain(self.action.command.split(' ')).map(word).collect()
+        let mut command = self.action.command.to_owned();
+        for Field { key, is_optional, .. } in self.action.fields {
+            if *is_optional && self.params.text(key).is_empty() {
+                command = command.replace(&format!(" --{key} {{{key}}}"), "");
+            }
+        }
+        std::iter::once("quoin").chain(command.split(' ')).map(word).collect()
     }
 
     /// The command, quoted for a shell.
@@ -335,6 +348,16 @@ mod tests {
             );
         }
         assert_eq!(["", "--manager=a:1", "a\nb", &"a".repeat(257)].map(command), [None, None, None, None]);
+    }
+
+    #[test]
+    fn a_new_volume_gets_the_clusters_usual_copies_unless_a_number_is_given() {
+        for (copies, option) in [("", ""), ("2", " --copies 2")] {
+            let params = Params::parse(format!("action=create&name=db&size=1GiB&copies={copies}").as_bytes());
+            let asked = Asked::read(&params).unwrap();
+            assert!(asked.action.fields.iter().all(|field| field.default.is_empty()));
+            assert_eq!(asked.command(), Some(format!("quoin volume create db --size 1GiB{option}")));
+        }
     }
 
     #[test]

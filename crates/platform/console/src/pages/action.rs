@@ -50,7 +50,13 @@ fn fields(asked: &Asked<'_>) -> Part {
     let input = |field: &Field| {
         let value =
             Some(asked.params.text(field.key)).filter(|value| !value.is_empty()).unwrap_or(field.default);
-        Input { key: field.key, label: field.label.to_owned(), help: field.help, value: value.to_owned() }
+        Input {
+            key: field.key,
+            label: field.label.to_owned(),
+            help: field.help,
+            value: value.to_owned(),
+            is_optional: field.is_optional,
+        }
     };
     Part::Form(Form {
         kind: FormKind::Ask,
@@ -67,6 +73,7 @@ fn review(asked: &Asked<'_>) -> Option<[Part; 4]> {
         label: format!("Type {name} to confirm"),
         help: "",
         value: String::new(),
+        is_optional: false,
     });
     let back = (!asked.action.fields.is_empty()).then(|| Link::new("Back", link("do", &asked.kept(true))));
     let form = Form {

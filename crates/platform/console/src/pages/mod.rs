@@ -150,7 +150,7 @@ impl<'a> Visit<'a> {
             kind: FormKind::Search,
             hidden: (!sort.is_empty()).then(|| ("sort", sort.to_owned())).into_iter().collect(),
             others: (!value.is_empty()).then(|| Link::new("Show all", screen)).into_iter().collect(),
-            inputs: vec![Input { key: "q", label: label.to_owned(), help: "", value }],
+            inputs: vec![Input { key: "q", label: label.to_owned(), help: "", value, is_optional: true }],
             submit: Link::new("Search", screen),
         })
     }

@@ -212,6 +212,7 @@ pub(crate) struct Input {
     pub(crate) label: String,
     pub(crate) help: &'static str,
     pub(crate) value: String,
+    pub(crate) is_optional: bool,
 }
 
 fn clip(text: impl Into<String>) -> String {
@@ -261,7 +262,13 @@ mod tests {
         let prose = || Prose { link: Some(link()), ..Prose::new(Mood::Bad, BAD) };
         let cell = || Cell { actions: vec![link()], ..Cell::state((Mood::Bad, BAD)).to(BAD).note(BAD) };
         let form = |kind| {
-            let inputs = vec![Input { key: "key", label: BAD.into(), help: "", value: BAD.into() }];
+            let inputs = vec![Input {
+                key: "key",
+                label: BAD.into(),
+                help: "",
+                value: BAD.into(),
+                is_optional: false,
+            }];
             Part::Form(Form {
                 kind,
                 hidden: vec![("key", BAD.into())],
