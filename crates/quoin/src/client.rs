@@ -124,6 +124,15 @@ fn identity(given: Option<&str>, managers: &[String]) -> Result<Option<Identity>
     Ok(identity::found(managers, identity::of_user().as_deref(), &installed::dir()))
 }
 
+/// The addresses in the value of `--manager`.
+pub(crate) fn given_addresses(text: &str) -> Result<Vec<String>, Failure> {
+    let List(addresses) = List::<HostPort>::read(text).map_err(|reason| {
+        Failure::bad_usage(format!("`--manager` (or QUOIN_MANAGER) = \"{text}\": {reason}"))
+            .hint(List::<HostPort>::HINT)
+    })?;
+    Ok(addresses.into_iter().map(|address| address.0).collect())
+}
+
 /// The managers' addresses: those given, those of the dev cluster in `dev_dir`, or those of the roles in `config_dir`.
 pub(crate) fn addresses(
     given: Option<&str>,
@@ -131,11 +140,7 @@ pub(crate) fn addresses(
     config_dir: &Path,
 ) -> Result<Vec<String>, Failure> {
     if let Some(text) = given {
-        let List(addresses) = List::<HostPort>::read(text).map_err(|reason| {
-            Failure::bad_usage(format!("`--manager` (or QUOIN_MANAGER) = \"{text}\": {reason}"))
-                .hint(List::<HostPort>::HINT)
-        })?;
-        return Ok(addresses.into_iter().map(|address| address.0).collect());
+        return given_addresses(text);
     }
     match dev_cluster(dev_dir)? {
         Some(state) => Ok(state.manager_addresses()),

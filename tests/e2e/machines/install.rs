@@ -214,7 +214,10 @@ fn a_dry_run_changes_nothing_and_mistakes_can_be_undone() {
     let device = two.add_disk(DISK_BYTES);
     rehearse(two, &format!("disk add {device}"));
     two.sh(&format!("cmp -n 8M {device} /dev/zero; quoin disk add {device}")).ok();
-    rehearse(two, "leave");
+    for command in ["leave", &format!("disk add {device}")] {
+        assert_refused(two, &format!("quoin {command} --dry-run --manager 127.0.0.1:1"), "names none of");
+    }
+    rehearse(two, &format!("leave --manager {}:7400", one.address()));
     two.sh("quoin leave --yes").ok();
     assert_eq!(json_of(one, "node list")["nodes"], json!([]));
 }

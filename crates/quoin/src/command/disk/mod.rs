@@ -28,7 +28,7 @@ pub(crate) enum Command {
 pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     let WithClient { client, command } = args;
     match command {
-        Command::Add(args) => block_on(install::disk::add(args, client.output)),
+        Command::Add(args) => block_on(install::disk::add(args, &client)),
         Command::Replace(args) => answer(&client, async |client| replace::run(client, args).await),
         Command::Check(args) => check::run(&args, client.output),
         Command::Dump(args) => dump::run(&args),

@@ -69,6 +69,7 @@ pub(crate) async fn run(args: LeaveArgs) -> Result<(), Failure> {
     check_no_disks_attached()?;
     let mut notes = String::new();
     if matches!(record.stage, Stage::Member | Stage::Leaving) {
+        membership::check_same_cluster(&args.client)?;
         if args.local {
             args.confirm(
                 &record.name,

@@ -6,7 +6,8 @@ use super::CONFIG_DIR;
 use super::host::{Host, cannot, output_of};
 use super::record::Record;
 use super::service::Service;
-use crate::client::{Client, Cluster};
+use crate::cli::ClientArgs;
+use crate::client::{Client, Cluster, given_addresses};
 use crate::failure::Failure;
 use crate::{identity, installed};
 use quoin_api::v1::{AdmitRoleRequest, GetMachineRequest, JoinRequest, MachineRoles};
@@ -39,6 +40,19 @@ fn client(host: &Host, managers: &[String], files: &[PathBuf]) -> Result<Client,
 pub(super) fn not_joined() -> Failure {
     Failure::failed("this machine has not finished `quoin init` or `quoin join`")
         .hint("run one of them first; for a machine that was set up by hand, deploy/README.md has the steps")
+}
+
+/// Whoever names other managers expects the command to act on their cluster.
+pub(super) fn check_same_cluster(args: &ClientArgs) -> Result<(), Failure> {
+    let Some(given) = args.manager.as_deref().filter(|text| !text.is_empty()) else { return Ok(()) };
+    let own = managers()?;
+    if installed::have_one_in_common(&given_addresses(given)?, &own) {
+        return Ok(());
+    }
+    let message =
+        format!("`--manager` (or QUOIN_MANAGER) names none of this machine's managers ({})", own.join(", "));
+    Err(Failure::bad_usage(message)
+        .hint("leave it out: this command acts on this machine and its own cluster"))
 }
 
 /// Until a role has its file, only the identity names the managers.

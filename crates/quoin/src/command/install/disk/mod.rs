@@ -9,7 +9,7 @@ use super::host::{Host, cannot, output_of};
 use super::record::{Disk, Record};
 use super::service::Service;
 use super::{StepArgs, membership, roles, settings};
-use crate::cli::Output;
+use crate::cli::ClientArgs;
 use crate::command::node::lookup;
 use crate::failure::Failure;
 use crate::units::size::Size;
@@ -49,9 +49,10 @@ pub(crate) struct AddArgs {
     steps: StepArgs,
 }
 
-pub(crate) async fn add(args: AddArgs, output: Output) -> Result<(), Failure> {
-    let host = Host::open(&args.steps, output)?;
+pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failure> {
+    let host = Host::open(&args.steps, common.output)?;
     let mut record = Record::of_member()?.ok_or_else(membership::not_joined)?;
+    membership::check_same_cluster(common)?;
     if record.is_witness {
         return Err(Failure::failed("this machine is a witness, and stores no data")
             .hint("run `quoin leave`, and join again without --witness"));
