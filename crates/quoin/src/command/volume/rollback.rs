@@ -164,9 +164,12 @@ fn in_words(plans: &[RollbackPlan], snapshot: &str) -> String {
             true => "a new snapshot keeps what it contains now".to_owned(),
             false => format!("WHAT IT CONTAINS NOW IS LOST, because {why_not_undoable}"),
         };
+        // This is no measure of what is undone: it comes from the nodes' last reports, and is only about space.
         let space = Size(*space_bytes);
         text += &format!("{name} goes back to {snapshot}; {kept}\n");
-        text += &format!("  each copy grows by what has changed since then, which is at most {space}\n");
+        text += &format!(
+            "  every write since then is undone; each copy grows by up to {space}, plus the writes of the last 30 seconds\n"
+        );
     }
     if let Some(warning) = misfit(plans) {
         text += &format!("{warning}\n");
@@ -267,5 +270,12 @@ mod tests {
             !warns("a", &[None]) && !warns("a", &[Some(1), Some(1)]) && !warns(MARK_PREFIX, &[None, None])
         );
         assert!(warns("a", &[Some(1)]) && warns("a", &[None, None]) && warns("a", &[Some(1), Some(2)]));
+    }
+
+    #[test]
+    fn the_space_that_is_needed_is_not_given_as_the_amount_that_is_undone() {
+        let text = in_words(&one_of_two_loses(), "s");
+        assert!(text.contains("every write since then is undone"), "{text}");
+        assert!(text.contains("0 B, plus the writes of the last 30 seconds"), "{text}");
     }
 }
