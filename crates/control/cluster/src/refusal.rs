@@ -1,5 +1,6 @@
 //! Why a command was refused: a kind and a code for programs, a message and a hint for people. A refused command changes nothing.
 
+use quoin_types::units::size::Size;
 use quoin_types::{ClusterId, DiskId, GatewayId, NodeId, ReplicaId, SegmentId, VolumeId};
 use std::fmt;
 
@@ -161,8 +162,8 @@ refusals! {
         "each segment (16 GiB by default) has its own copies, even while it is empty; ask for less, delete \
          volumes, add storage nodes, or raise the limit (`LimitNOFILE` or `ulimit -Hn`, `vm.max_map_count`, memory) \
          and restart the nodes";
-    OverQuota { prefix: String, limit: u64, used: u64 } = Precondition, "over_quota",
-        "the volumes `{prefix}*` would exceed their quota of {limit} bytes, of which {used} are used",
+    OverQuota { prefix: String, limit: Size, used: Size } = Precondition, "over_quota",
+        "the volumes `{prefix}*` would exceed their quota of {limit}, of which {used} are used",
         "delete volumes, or raise the quota with `quoin quota set`";
     Overcommitted { percent: u32 } = Precondition, "overcommitted",
         "the provisioned size, including copies, would exceed {percent} % of all disks",

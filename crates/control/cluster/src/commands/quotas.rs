@@ -4,6 +4,7 @@ use super::Outcome;
 use crate::codec::codec;
 use crate::{Refusal, State, Volume, rules};
 use quoin_api::v1;
+use quoin_types::units::size::Size;
 use std::ops::Bound;
 
 /// The most quotas that a cluster may have.
@@ -71,7 +72,7 @@ pub(super) fn check(
     for (prefix, limit) in state.quotas.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str())) {
         let used = state.provisioned(prefix);
         if used.saturating_sub(before).saturating_add(after) > *limit {
-            return Err(Refusal::OverQuota { prefix: prefix.clone(), limit: *limit, used });
+            return Err(Refusal::OverQuota { prefix: prefix.clone(), limit: Size(*limit), used: Size(used) });
         }
     }
     let Some(percent) = state.overcommit_percent else { return Ok(()) };

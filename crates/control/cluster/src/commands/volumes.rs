@@ -6,6 +6,7 @@ use crate::planner::placement;
 use crate::volume::{Volume, VolumeStage, segment_count};
 use crate::{Access, Feature, Format, Labels, Reason, Refusal, Segment, State, VolumeSettings, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
+use quoin_types::units::size::Size;
 use quoin_types::{Durability, Epoch, Generation, NodeId, VolumeId};
 
 /// A node that may get replicas. The proposing leader lists them, because the state machine does not know which nodes
@@ -213,7 +214,11 @@ impl RenameVolume {
         for (prefix, &limit) in added {
             let used = state.provisioned(prefix);
             if used.saturating_add(volume.size_bytes.max(volume.growing_to_bytes.unwrap_or(0))) > limit {
-                return Err(Refusal::OverQuota { prefix: prefix.clone(), limit, used });
+                return Err(Refusal::OverQuota {
+                    prefix: prefix.clone(),
+                    limit: Size(limit),
+                    used: Size(used),
+                });
             }
         }
         Ok(())

@@ -34,11 +34,10 @@ fn volumes_with_the_same_beginning_share_a_quota() {
     set(&mut state, "team/", Some(10 * MIB));
     create(&mut state, "team/a", 6 * MIB).unwrap();
     create(&mut state, "team", 100 * MIB).unwrap();
-    let over = Refusal::OverQuota { prefix: "team/".to_owned(), limit: 10 * MIB, used: 6 * MIB };
-    assert_eq!(create(&mut state, "team/b", 5 * MIB), Err(over.clone()));
+    let over = create(&mut state, "team/b", 5 * MIB).unwrap_err();
     assert_eq!(
         over.to_string(),
-        "the volumes `team/*` would exceed their quota of 10485760 bytes, of which 6291456 are used"
+        "the volumes `team/*` would exceed their quota of 10 MiB, of which 6 MiB are used"
     );
     create(&mut state, "team/b", 4 * MIB).unwrap();
     assert!(matches!(resize(&mut state, "team/a", 7 * MIB), Err(Refusal::OverQuota { .. })));
