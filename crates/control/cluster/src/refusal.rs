@@ -310,7 +310,8 @@ refusals! {
         "try again in a few seconds; that needs a running gateway and a majority of the copies: see `quoin status`";
     RollbackUnfinished(volume: String) = Precondition, "rollback_unfinished",
         "volume `{volume}` takes no snapshots until its rollback has been copied",
-        "`quoin volume show` shows the progress";
+        "a backup of its current contents needs one too; try again when `quoin volume show` no longer shows the copying, \
+         or wait with `quoin volume flatten VOLUME --wait`, which for a clone also copies all that it inherits";
     RollbackLoses { volume: String, why: &'static str } = Precondition, "rollback_loses_data",
         "a rollback cannot keep what volume `{volume}` contains now, because {why}",
         "try again when `quoin volume show` no longer says so, or accept the loss with --allow-data-loss";
