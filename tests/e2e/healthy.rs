@@ -19,6 +19,7 @@ fn times_out(dev: &Dev) -> String {
 fn remove_a_holder(dev: &Dev) -> String {
     let online = dev.quoin(&["node", "remove", "node-1"]).code(1);
     assert!(online.stderr.contains("is online"), "{}", online.stderr);
+    assert!(online.stderr.contains("if it has just stopped"), "{}", online.stderr);
     let holder = dev.json(&["volume", "show", "vol1"])["segments"][0]["replicas"][0]["node"].to_string();
     let name = dev.json(&["node", "show", &holder])["name"].as_str().expect("a name").to_owned();
     dev.kill(&name.replace("node-", "storage-node-"));

@@ -24,7 +24,8 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
     let node = lookup::get(client, &args.node).await?;
     if matches!(node.health(), NodeHealth::Online | NodeHealth::Faulty) {
         return Err(Failure::failed(format!("storage node {} is online", node.name)).hint(
-            "only a node that is gone can be removed: move its copies away with `quoin node drain`, then stop it",
+            "if it has just stopped, try again in a few seconds; if it is running, move its copies away with \
+             `quoin node drain`, then stop it",
         ));
     }
     let holders = holders(client, &node).await?;
