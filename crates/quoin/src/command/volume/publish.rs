@@ -48,6 +48,7 @@ pub(crate) async fn publish(client: &Client, args: PublishArgs) -> Result<Report
     let mut others = gateways(&volume);
     others.retain(|other| *other != args.gateway && volume.is_published_to(other));
     let effect = match others.is_empty() {
+        true if volume.shared => "other gateways can open it once it is published to them too".to_owned(),
         true => "no other gateway can open it".to_owned(),
         false => format!("it takes turns with {}", others.join(", ")),
     };
