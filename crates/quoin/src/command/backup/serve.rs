@@ -9,6 +9,7 @@ use clap::Args;
 use quoin_backup::{Error, Image, READ_AHEAD_BYTES};
 use quoin_mover::current::IfDamaged;
 use std::cell::RefCell;
+use std::io;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
 
@@ -27,9 +28,14 @@ pub(super) async fn run(args: &ServeArgs, output: Output) -> Result<(), Failure>
     let found = args.backup.find(output, IfDamaged::PassOver).await?;
     let cipher = found.cipher(&args.keys).await?;
     let image = Image::open(&found.repository, found.series, found.backup.id, READ_AHEAD_BYTES).await?;
-    let cannot_listen = |error| {
-        Failure::io(format_args!("listen on {}", args.listen), &error)
-            .hint("choose another address with --listen")
+    let cannot_listen = |error: io::Error| {
+        let hint = match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                "a gateway may be using that port; `--listen 127.0.0.1:0` picks a free one"
+            }
+            _ => "choose another address with --listen",
+        };
+        Failure::io(format_args!("listen on {}", args.listen), &error).hint(hint)
     };
     let listener = TcpListener::bind(args.listen).await.map_err(cannot_listen)?;
     let uri = format!("nbd://{}", listener.local_addr().map_err(cannot_listen)?);
