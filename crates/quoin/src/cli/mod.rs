@@ -59,13 +59,13 @@ pub(crate) enum Command {
     Volume(WithClient<command::volume::Command>),
     /// Create, list and delete snapshots of volumes
     Snapshot(WithClient<command::snapshot::Command>),
-    /// Create, list, delete, export, serve and check backups
+    /// Create, restore, list, delete, export, serve and check backups
     Backup(WithClient<command::backup::Command>),
     /// Follow another site's volumes through their backups, and take over from it
     Standby(WithClient<command::standby::Command>),
     /// Make keys for encrypted volumes and for backups
     Key(WithClient<command::key::Command>),
-    /// Take snapshots on a schedule, and delete old ones
+    /// Take snapshots or backups on a schedule, and delete old ones
     Policy(WithClient<command::policy::Command>),
     /// List, show, label, cordon, drain and remove storage nodes
     Node(WithClient<command::node::Command>),

@@ -41,7 +41,7 @@ options! { StorageNodeOptions, StorageNodeSettings {
     zone: Name = "QUOIN_ZONE", "NAME", default "default";
     /// The machine that this node is on, so that copies are placed on different machines [default: the id of its running kernel]
     machine: MachineName = "QUOIN_MACHINE", "NAME";
-    /// How much of the disk may be used [default: what is free on its filesystem at the first start]
+    /// How much of the disk may be used [default: most of what is free on its filesystem at the first start]
     capacity: Size = "QUOIN_CAPACITY", "SIZE";
     /// The size of one journal file
     journal_file_size: Size = "QUOIN_JOURNAL_FILE_SIZE", "SIZE", default "64MiB";

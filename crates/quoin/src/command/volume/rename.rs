@@ -11,7 +11,7 @@ use quoin_api::v1::RenameVolumeRequest;
 pub(crate) struct RenameArgs {
     /// The volume's name
     name: String,
-    /// Its new name. The NBD export and the iSCSI target are renamed too, so check the rules for iSCSI access
+    /// Its new name. The NBD export and the iSCSI target are renamed too, so check the access rules of both
     new_name: String,
 }
 
