@@ -220,7 +220,7 @@ impl Shell {
                 Output::Fenced(id) => {
                     // A gateway that stops gives its volumes back by itself.
                     if !self.shutdown.is_cancelled() {
-                        tracing::warn!(volume = %id, "this gateway no longer has the volume; disconnecting its clients");
+                        tracing::warn!(volume = %id, "this gateway no longer has the volume; disconnecting any clients");
                     }
                     self.control.borrow_mut().forget(id);
                     self.clients.fenced(id);
