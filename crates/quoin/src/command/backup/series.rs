@@ -61,15 +61,7 @@ pub(super) async fn delete(
 ) -> Result<Report, Failure> {
     let (series, listed) = find(client, repository, series).await?;
     if !yes {
-        let last =
-            listed.backups.iter().map(|backup| backup.about.created_unix_ms).max().and_then(words::time);
-        let consequences = format!(
-            "This deletes {} of volume {}{}.\nIf another cluster has made them, it must never run again.\n",
-            words::count(listed.backups.len(), "backup", "backups"),
-            series.volume,
-            last.map(|time| format!(", the last from {time}")).unwrap_or_default(),
-        );
-        insist(&consequences, "Delete them?")?;
+        insist(&consequences(&series.volume, &listed), "Delete them?")?;
     }
     let job =
         Job::from(client.ask(Cluster::delete_series, DeleteSeriesRequest { series: Some(series) }).await?);
@@ -82,6 +74,15 @@ pub(super) async fn delete(
         text += "Pinned backups stay readable, and keep their space. Repeat this when their pins are gone.\n";
     }
     Ok(Report::new(text, job.wait_within(client, wait.deadline()).await?.json()))
+}
+
+fn consequences(volume: &str, listed: &Listed) -> String {
+    let last = listed.backups.iter().map(|backup| backup.about.created_unix_ms).max().and_then(words::time);
+    format!(
+        "This deletes {} of volume {volume}{}.\nIf another cluster has made them, it must never run again.\n",
+        words::count(listed.backups.len(), "backup", "backups"),
+        last.map(|time| format!(", the last from {time}")).unwrap_or_default(),
+    )
 }
 
 /// What the repository has of a series, and how the managers know it.
