@@ -77,10 +77,17 @@ pub(super) async fn delete(
 }
 
 fn consequences(volume: &str, listed: &Listed) -> String {
-    let last = listed.backups.iter().map(|backup| backup.about.created_unix_ms).max().and_then(words::time);
+    let all = || listed.backups.iter().chain(&listed.unconfirmed);
+    let unread = match listed.damage {
+        Some(_) => {
+            "Part of the series cannot be read, so there may be more, and newer ones. They are deleted too.\n"
+        }
+        None => "",
+    };
+    let last = all().map(|backup| backup.about.created_unix_ms).max().and_then(words::time);
     format!(
-        "This deletes {} of volume {volume}{}.\nIf another cluster has made them, it must never run again.\n",
-        words::count(listed.backups.len(), "backup", "backups"),
+        "This deletes {} of volume {volume}{}.\n{unread}If another cluster has made them, it must never run again.\n",
+        words::count(all().count(), "backup", "backups"),
         last.map(|time| format!(", the last from {time}")).unwrap_or_default(),
     )
 }
@@ -101,4 +108,25 @@ async fn find(
     let named =
         SeriesRef { repository, cluster_id: series.cluster.0.to_vec(), volume_id: series.volume.0, volume };
     Ok((named, listed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::lookup::tests::{SERIES, backups};
+    use super::*;
+
+    #[test]
+    fn the_question_includes_unconfirmed_and_unreadable_backups() {
+        let listed = Listed {
+            series: SERIES,
+            backups: backups(&[("db", 10)]),
+            unconfirmed: backups(&[("db", 20)]),
+            damage: Some("a head is damaged".to_owned()),
+            pins: Vec::new(),
+            stray_pin: None,
+            notices: Vec::new(),
+        };
+        let text = consequences("db", &listed);
+        assert!(text.contains("2 backups") && text.contains("there may be more"), "{text}");
+    }
 }
