@@ -38,7 +38,8 @@ pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Fai
             volume.name, volume.id
         )));
     }
-    if !args.yes && io::stdin().is_terminal() {
+    let asks = !args.yes && io::stdin().is_terminal();
+    if asks {
         let what = match (args.keep_snapshots, volume.snapshots.iter().any(|snapshot| !snapshot.hidden)) {
             (true, true) => ", but not its snapshots",
             (false, true) => ", all its data and its snapshots",
@@ -47,7 +48,8 @@ pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Fai
         let question = format!("Delete {} ({}){what}? [y/N] ", volume.name, Size(volume.size_bytes));
         confirm(&question, "nothing was deleted")?;
     }
-    let id = args.id.unwrap_or(0);
+    // The name may have passed to another volume while the question was open. The managers take no id with `force`.
+    let id = if asks && !args.force { volume.id } else { args.id.unwrap_or(0) };
     let request =
         DeleteVolumeRequest { name: args.name.clone(), id, force: args.force, ..Default::default() };
     let deleted = match args.keep_snapshots {
