@@ -11,6 +11,10 @@ use std::io;
 use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+/// How many disconnected devices are tried. One stays busy while a program has it open, and each attempt at a new
+/// number makes the kernel create a device.
+const ATTEMPTS_MAX: usize = 1024;
+
 /// A fact about a device that the kernel does not keep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mark {
@@ -94,13 +98,18 @@ impl<'a> Names<'a> {
             }
             connect(device).or_else(|error| self.clear(device).and(Err(error)))
         };
-        let mut device = wanted.unwrap_or(Device(0));
-        loop {
+        if let Some(device) = wanted {
+            return attempt(device);
+        }
+        let free = (0..u32::MAX).map(Device).filter(|device| !self.places.is_connected(*device));
+        for device in free.take(ATTEMPTS_MAX) {
             match attempt(device) {
-                Err(Error::DeviceInUse(_)) if wanted.is_none() => device.0 += 1,
+                Err(Error::DeviceInUse(_)) => {}
                 done => return done,
             }
         }
+        let reason = format!("the kernel reports {ATTEMPTS_MAX} disconnected ones as busy");
+        Err(Error::io("find a free device")(io::Error::other(reason)))
     }
 
     /// Gives a device these marks, and its link.
@@ -214,6 +223,18 @@ mod tests {
         assert!(leads_to(&places.links.join("a/kept"), kept));
         assert!(names.remove(kept, "quoin:g:1/a/kept").unwrap());
         assert!(!places.links.join("a").exists());
+    }
+
+    #[test]
+    fn the_search_for_a_number_ends_if_the_kernel_refuses_all() {
+        let root = tempfile::tempdir().unwrap();
+        let places = Places::below(root.path());
+        let names = Names::lock(&places).unwrap();
+        let claimed = names.claim(None, false, |device| {
+            assert!(device.0 < 10_000, "the search goes on");
+            Err(Error::DeviceInUse(device))
+        });
+        assert!(claimed.unwrap_err().to_string().contains("find a free device"));
     }
 
     #[test]
