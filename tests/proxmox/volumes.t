@@ -98,6 +98,12 @@ subtest 'only the owner takes a disk from other nodes' => sub {
     is listed(104), '', 'the owner';
 };
 
+subtest 'a misspelt name does not pass for a fence' => sub {
+    like failure { quoin(qw(detach misspelt --unpublish --fence-others)) }, qr/does not exist/, 'fencing fails';
+    my $identity = config->{identity};
+    like sh("quoin detach misspelt --unpublish --identity=$identity"), qr/no such volume/, 'cleaning up says so';
+};
+
 subtest 'status' => sub {
     # A busy machine may need longer than `status` waits.
     my $nodes = quoin(qw(node list));

@@ -90,7 +90,13 @@ pub(crate) async fn run(args: &DetachArgs) -> Result<Report, Failure> {
     if args.unpublish && !volume.contains('@') {
         let gateway =
             disk.as_ref().map_or_else(|| args.gateway.address(), |disk| Ok(disk.backend.gateway.clone()))?;
-        unpublished = unpublish(args, &volume, &gateway, deadline).await?;
+        match unpublish(args, &volume, &gateway, deadline).await {
+            // Cleaning up after a deleted volume must succeed, but a misspelt name must not pass for a fence.
+            Err(gone) if gone.kind == Kind::NotFound && !args.fence_others => {
+                text.push_str("nothing was unpublished, because the cluster has no such volume\n");
+            }
+            ended => unpublished = ended?,
+        }
     }
     text.extend(
         unpublished.iter().map(|gateway| format!("gateway {gateway} can no longer read or write it\n")),
@@ -204,12 +210,14 @@ async fn unpublish(
     gateway: &str,
     deadline: Deadline,
 ) -> Result<Vec<String>, Failure> {
-    let attempt = async || match Publisher::find(&args.publication, volume, gateway).await {
-        Err(gone) if gone.kind == Kind::NotFound => Ok(Vec::new()),
-        found => found?.unpublish(args.fence_others).await,
+    let attempt = async || {
+        Publisher::find(&args.publication, volume, gateway).await?.unpublish(args.fence_others).await
     };
-    keep_trying(deadline, attempt).await.map_err(|cause| Failure {
-        message: format!("{volume} is detached, but may still be published: {}", cause.message),
-        ..cause
+    keep_trying(deadline, attempt).await.map_err(|cause| match cause.kind {
+        Kind::NotFound => cause,
+        _ => Failure {
+            message: format!("{volume} is detached, but may still be published: {}", cause.message),
+            ..cause
+        },
     })
 }

@@ -351,7 +351,8 @@ sub _detach_leftover ($scfg, $name) {
 
 # Ends this node's publication, and on the guest's owner all others. Dies if the local disk is in use.
 sub _vacate ($scfg, $name) {
-    return _ask($scfg, ['detach', _volume($scfg, $name), '--unpublish', _owns_guest($name) ? '--fence-others' : ()]);
+    my @flags = ('--unpublish', _owns_guest($name) ? '--fence-others' : ());
+    return _ask($scfg, ['detach', _volume($scfg, $name), @flags], if_exists => 1);
 }
 
 # Without a publication, a gateway may only read snapshots that have a hold.
