@@ -78,3 +78,12 @@ fn only_named_clients_get_in_and_what_they_change_is_durable_without_a_sync() {
     step(guest, &format!("{user} --groups=2000 sh -ec '{changes}' && crash && move"));
     assert_eq!(step(guest, "stat --format='%u:%g %s' /pod/files/share/export/claim/kept"), "1000:2000 2");
 }
+
+#[test]
+fn a_server_whose_export_fails_ends() {
+    let guest = &mut boot((0, 0));
+    step(guest, "finish && stop && move");
+    step(guest, "sed -i s,/share/export,/share/missing, /pod/files/config/ganesha.conf");
+    step(guest, "start; grep 'cannot be exported' /tmp/$pod.log");
+    step(guest, "wait $server || true");
+}

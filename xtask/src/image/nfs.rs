@@ -15,7 +15,7 @@ pub(super) const SETTINGS: Settings = Settings {
 };
 
 const PROGRAMS: Programs = &[
-    ("coreutils", &["cat", "df", "du", "ls", "mkdir", "sync"]),
+    ("coreutils", &["cat", "df", "du", "ls", "mkdir", "mkfifo", "sync"]),
     ("dash", &["dash"]),
     ("e2fsprogs", &["chattr"]),
     ("nfs-ganesha", &["ganesha.nfsd"]),
