@@ -39,6 +39,14 @@ subtest 'who may write' => sub {
     quoin(qw(volume unpublish), "fast/$disk", 'gateway-1');
     like failure { sh('dd iflag=direct count=1 if=' . path($disk)) }, qr{Input/output}, 'a fenced disk fails';
     is get($disk), 'one', 'activation replaces it';
+
+    publish($disk);
+    call(activate_volume => $disk);
+    is published($disk), 'gateway-1 gateway-2', "a virtual machine's idle disk stays, unless Proxmox allows otherwise";
+    PVE::Cluster::move_guest(100, 'here', 'lxc');
+    call(activate_volume => $disk);
+    is published($disk), 'gateway-1', "a container's start fences, although its disk was still attached";
+    PVE::Cluster::move_guest(100, 'here');
 };
 
 subtest "a guest's volume group" => sub {

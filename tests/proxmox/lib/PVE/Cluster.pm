@@ -8,7 +8,7 @@ my %guests;
 my %seen;
 my $has_quorum = 1;
 
-sub move_guest ($vmid, $node) { $guests{$vmid} = { node => $node }; return }
+sub move_guest ($vmid, $node, $type = 'qemu') { $guests{$vmid} = { node => $node, type => $type }; return }
 sub set_quorum ($value) { $has_quorum = $value; return }
 
 sub cfs_update (@) { %seen = %guests; return }

@@ -307,7 +307,8 @@ sub activate_volume ($class, $storeid, $scfg, $name, $snapshot = undef, $cache =
         _hold($scfg, $name, $snapshot);
         push @flags, '--read-only';
     } elsif (_owns_guest($name)) {
-        _detach_leftover($scfg, $name) if $hints->{'plugin-may-deactivate-volume'};
+        # Proxmox gives no hints for containers, but they never run on two nodes at once.
+        _detach_leftover($scfg, $name) if $hints->{'plugin-may-deactivate-volume'} || _is_of_container($name);
         push @flags, '--fence-others';
     }
     _ask($scfg, ['attach', _export($scfg, $name, $snapshot), @flags]);
@@ -336,6 +337,10 @@ sub _owns_guest ($name) {
     PVE::Cluster::cfs_update(1);
     my $guest = PVE::Cluster::get_vmlist()->{ids}{ _guest($name) };
     return $guest && $guest->{node} eq PVE::INotify::nodename() && PVE::Cluster::check_cfs_quorum(1);
+}
+
+sub _is_of_container ($name) {
+    return PVE::Cluster::get_vmlist()->{ids}{ _guest($name) }{type} eq 'lxc';
 }
 
 # Proxmox leaves disks attached after some tasks, even if the guest then moves away. When the guest starts here again,
