@@ -126,3 +126,13 @@ fn volumes_are_unmounted_before_any_role_of_their_machine_stops() {
     assert!(has("quoin-attach@.service", "After", GATEWAY));
     assert!(has(NODE, "Before", GATEWAY) && has(MANAGER, "Before", GATEWAY) && has(NODE, "After", MANAGER));
 }
+
+/// A volume may be mounted anywhere, for example below `/home`.
+#[test]
+fn no_mount_is_hidden_from_the_processes_that_freeze_filesystems() {
+    for unit in ["quoin-attach@.service", "quoin-attach-daemon.service"] {
+        for key in ["ProtectHome", "PrivateTmp", "InaccessiblePaths", "TemporaryFileSystem"] {
+            assert!(setting(unit, key).is_empty(), "{unit} has {key}");
+        }
+    }
+}
