@@ -113,18 +113,20 @@ pub(super) async fn describe(Gateway { shards, .. }: &Gateway, name: &str) -> Re
     shards.ask(shard, move |shell| shell.control.borrow().open(&shell.core.borrow(), &name)).await
 }
 
-/// Repeats an attempt while no manager answers, for as long as an NBD client may wait.
+/// Repeats an attempt while the gateway cannot answer, for as long as an NBD client may wait.
 pub(super) async fn patiently<T>(attempt: impl AsyncFn() -> Result<T, OpenError>) -> Result<T, OpenError> {
+    let mut obstacle = "no cluster manager answers".to_owned();
     let attempts = async {
         loop {
             match attempt().await {
-                Err(error) if error.kind == Unavailable => tokio::time::sleep(TRY_AGAIN).await,
+                Err(error) if error.kind == Unavailable => obstacle = error.message,
                 result => return result,
             }
+            tokio::time::sleep(TRY_AGAIN).await;
         }
     };
-    let late = |_| OpenError::new(Unavailable, "no cluster manager answers; try again later");
-    tokio::time::timeout(OPEN_MAX, attempts).await.map_err(late)?
+    let result = tokio::time::timeout(OPEN_MAX, attempts).await;
+    result.map_err(|_| OpenError::new(Unavailable, format!("{obstacle}; try again later")))?
 }
 
 /// Attaches a volume for an NBD client, and describes it.
@@ -203,4 +205,18 @@ async fn get(shell: &Shell, request: v1::GetVolumeRequest) -> Result<v1::Volume,
     let call =
         shell.managers.cluster(async |mut client| Ok(client.get_volume(request.clone()).await?.into_inner()));
     call.await.map_err(|status| open_error(&status))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_open_that_gives_up_names_its_last_obstacle() {
+        let refused = patiently::<()>(async || Err(OpenError::new(Unavailable, "a thread hangs"))).await;
+        assert_eq!(refused.unwrap_err().message, "a thread hangs; try again later");
+
+        let unanswered = patiently::<()>(async || std::future::pending().await).await;
+        assert_eq!(unanswered.unwrap_err().message, "no cluster manager answers; try again later");
+    }
 }
