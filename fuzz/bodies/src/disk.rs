@@ -12,7 +12,7 @@ use quoin_disk::MemDir;
 fn begin(input: &[u8]) -> Option<(&'static Template, MemDir, u8, Source<'_>)> {
     let mut source = Source(input);
     let mode = source.u8()?;
-    let template = template(usize::from(mode & 1));
+    let template = template(mode & 128 != 0, mode & 1 != 0);
     Some((template, template.image.process_crash(), mode >> 1, source))
 }
 

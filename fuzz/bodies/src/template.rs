@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoin_disk::{Dir, MemDir};
-use quoin_store::{Engine, Error, Identity, Options};
+use quoin_store::{DiskFormat, Engine, Error, Identity, Options};
 use quoin_types::{BLOCK_BYTES, BootId, ClusterId, DiskId, EXTENT_BYTES, ReplicaId, Seq, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -41,11 +41,13 @@ pub(crate) struct Template {
     pub(crate) history: History,
 }
 
-/// One of two disks: the first crashed with applied, unapplied and placed records in its journal, and the second was
-/// shut down.
-pub(crate) fn template(which: usize) -> &'static Template {
-    static TEMPLATES: OnceLock<[Template; 2]> = OnceLock::new();
-    &TEMPLATES.get_or_init(|| [make(false), make(true)])[which % 2]
+/// A disk with the oldest or the newest format. It was shut down, or it crashed with applied, unapplied and placed
+/// records in its journal.
+pub(crate) fn template(is_newest: bool, is_clean: bool) -> &'static Template {
+    static TEMPLATES: OnceLock<[[Template; 2]; 2]> = OnceLock::new();
+    let make_all =
+        || [DiskFormat::V2, DiskFormat::V4].map(|format| [make(format, false), make(format, true)]);
+    &TEMPLATES.get_or_init(make_all)[usize::from(is_newest)][usize::from(is_clean)]
 }
 
 pub(crate) fn open(image: &MemDir) -> Result<Engine, Error> {
@@ -93,20 +95,26 @@ pub(crate) fn checkpoint(engine: &mut Engine) -> Result<(), Error> {
     Ok(())
 }
 
-fn make(is_clean: bool) -> Template {
+fn make(format: DiskFormat, is_clean: bool) -> Template {
     let image = MemDir::new();
     let mut history = History::default();
-    let earlier = fill(&image, &mut history, is_clean).expect("a disk in memory takes all this");
+    let earlier = fill(&image, &mut history, format, is_clean).expect("a disk in memory takes all this");
     Template { image: image.process_crash(), earlier, history }
 }
 
-fn fill(image: &MemDir, history: &mut History, is_clean: bool) -> Result<Vec<MemDir>, Error> {
+fn fill(
+    image: &MemDir,
+    history: &mut History,
+    format: DiskFormat,
+    is_clean: bool,
+) -> Result<Vec<MemDir>, Error> {
     let [one, two, three] = [1, 2, 3].map(ReplicaId);
     let [early, late, gone] = [1, 2, 3].map(SnapshotId);
     let identity = Identity { cluster: CLUSTER, disk: DISK, capacity_bytes: 20 * EXTENT_BYTES };
     Engine::format(image, &identity)?;
     let mut earlier = vec![image.process_crash()];
     let mut engine = open(image)?;
+    engine.raise_format(format);
     engine.create_replica(one, 6 * EXTENT_BYTES + 3 * BLOCK_BYTES, Bytes::from_static(b"some meta"))?;
     engine.create_replica(three, EXTENT_BYTES, Bytes::new())?;
     for seq in 1..=10u64 {
@@ -114,6 +122,7 @@ fn fill(image: &MemDir, history: &mut History, is_clean: bool) -> Result<Vec<Mem
         write(&mut engine, history, one, seq, seq * 7 % 90, &values)?;
         settle(&mut engine)?;
     }
+    assert_eq!(engine.disk_format(), format);
     write(&mut engine, history, three, 1, 0, &[7])?;
     engine.create_snapshot(one, early, Seq(10))?;
     write(&mut engine, history, one, 10, 9, &[1050])?;
