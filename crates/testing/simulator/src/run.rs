@@ -193,8 +193,14 @@ fn outlive_defects(world: &mut World) -> Result<(), String> {
         }
         // Further requests would only make the run longer.
         world.workload.active &= world.now < unchanged.1 + REST_MIN / 10;
-        world.now >= unchanged.1 + REST_MIN && in_sync(world)
+        // A standby or a demoted volume has no clients' gateway to ask. It is opened and checked later.
+        let is_closed = |id| world.managers.volume(id).is_some_and(|volume| !volume.is_primary());
+        world.now >= unchanged.1 + REST_MIN
+            && world.volumes.keys().all(|id| is_closed(*id) || is_in_sync(world, *id))
     })?;
+    if world.managers.volumes().any(|volume| volume.standby.is_some()) {
+        quoin_types::mark!("standbys.outlived_defects");
+    }
     world.end_defects();
     Ok(())
 }
@@ -276,7 +282,9 @@ fn is_well(world: &mut World) -> bool {
 
 /// Whether all storage nodes run, all replicas are in sync, and no change is in progress.
 pub(crate) fn is_in_order(world: &World) -> bool {
-    world.nodes.iter().all(|node| node.node.is_some()) && in_sync(world) && nothing_is_pending(world)
+    world.nodes.iter().all(|node| node.node.is_some())
+        && world.volumes.keys().all(|volume| is_in_sync(world, *volume))
+        && nothing_is_pending(world)
 }
 
 /// Whether no replica is being moved, created or dropped, no snapshot taken, and no volume is growing or being created.
@@ -299,8 +307,8 @@ fn report(world: &World, volume: VolumeId) -> Option<VolumeReport> {
     running.home(volume).core.report(volume)
 }
 
-fn in_sync(world: &World) -> bool {
-    world.volumes.keys().all(|volume| report(world, *volume).is_some_and(|report| report.is_in_sync()))
+fn is_in_sync(world: &World, volume: VolumeId) -> bool {
+    report(world, volume).is_some_and(|report| report.is_in_sync())
 }
 
 fn is_quiet(world: &mut World) -> bool {
@@ -479,6 +487,6 @@ fn describe(world: &World) -> String {
         })
         .collect();
     format!(
-        "attachments {availability:?}, positions {positions:?}, replicas {replicas:?}, nodes {nodes:?}, clients {clients:?}"
+        "replicas {replicas:?}, attachments {availability:?}, clients {clients:?}, nodes {nodes:?}, positions {positions:?}"
     )
 }
