@@ -1,9 +1,15 @@
 //! Runs work on several threads.
 
 use std::iter;
+use std::num::NonZero;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, ScopedJoinHandle};
+
+/// How many threads can run at once.
+pub(crate) fn processors() -> usize {
+    thread::available_parallelism().map_or(1, NonZero::get)
+}
 
 /// Waits for a thread, and passes its panic on.
 pub(crate) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {

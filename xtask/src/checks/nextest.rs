@@ -4,9 +4,7 @@ use super::steps::Outcome;
 use crate::tools::conda::NEXTEST;
 use crate::workspace;
 use std::fs;
-use std::num::NonZero;
 use std::process::Command;
-use std::thread;
 use std::time::Duration;
 
 /// How much of a panic's message is kept with the name of its test, because the end of a long log is what people see.
@@ -33,7 +31,7 @@ fn try_run(select: impl Fn(&mut Command) -> &mut Command) -> Result<Outcome, Str
     let mut tests = nextest(&["run"]);
     if std::env::var_os("NEXTEST_TEST_THREADS").is_none() {
         // Many tests mostly wait, so it takes two to keep a processor busy.
-        let processors = thread::available_parallelism().map_or(1, NonZero::get);
+        let processors = crate::threads::processors();
         tests.env("NEXTEST_TEST_THREADS", (2 * processors).to_string());
     }
     let status = workspace::run(&mut tests);

@@ -7,15 +7,16 @@
 //! `cargo xtask test` does the same for a few bugs, the canaries.
 
 mod copy;
+mod rare;
 mod table;
 
 pub(crate) use table::check;
 
 use crate::{clock, threads, workspace};
+use rare::Tests;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 use table::{Mutant, Table};
 
 /// The number of seeds that are run without a mutant.
@@ -76,14 +77,6 @@ const CHECKERS: [(&str, &str); 43] = [
 /// The message of leaked space. No mutant leaks space, so such a failure does not prove that one was found.
 const UNRELATED: &str = "everything is trimmed";
 
-/// The result of a mutant's runs.
-struct Outcome {
-    /// The checker that found it.
-    found: Option<String>,
-    seeds: u64,
-    time: Duration,
-}
-
 /// A run that failed.
 struct Failure {
     seed: u64,
@@ -100,7 +93,9 @@ pub(crate) fn run(only: Option<&str>, seeds: u64) -> Result<(), String> {
     if mutants.is_empty() {
         return Err("there is no such mutant".into());
     }
-    let binary = build_optimized(&copy_sources(&root, &table)?)?;
+    let sources = copy_sources(&root, &table)?;
+    let binary = build_optimized(&sources)?;
+    let tests = Tests::build(&sources, &mutants)?;
     let mut wrong = Vec::new();
     match simulate(&binary, "", "default", 0, SOUND_SEEDS)? {
         None => println!("without a mutant {SOUND_SEEDS} seeds pass\n"),
@@ -108,23 +103,24 @@ pub(crate) fn run(only: Option<&str>, seeds: u64) -> Result<(), String> {
             wrong.push(format!("without a mutant, seed {seed} fails: {problem}"));
         }
     }
-    println!("| mutant | rule | what it breaks | scenario | seeds | seconds | found by |");
-    println!("|---|---|---|---|---|---|---|");
-    for mutant in mutants {
-        let Mutant { name, rule, breaks, scenario, .. } = mutant;
-        let Outcome { found, seeds, time } = match hunt(&binary, mutant, seeds) {
-            Ok(outcome) => outcome,
-            Err(error) => {
-                wrong.push(format!("{name} cannot be run: {error}"));
-                continue;
+    println!("| mutant | rule | what it breaks | seconds | found by |");
+    println!("|---|---|---|---|---|");
+    let results = threads::map(&mutants, threads::processors(), |mutant| {
+        let Mutant { name, rule, breaks, .. } = mutant;
+        let begun = clock::now();
+        let found = match &mutant.test {
+            Some(test) => {
+                tests.finds(test, name).map(|fails| fails.then(|| format!("the test {}", test.name)))
             }
+            None => hunt(&binary, mutant, seeds),
         };
-        let by = found.unwrap_or_else(|| {
-            wrong.push(format!("not found: {name}"));
-            "**not found**".into()
-        });
-        println!("| {name} | {rule} | {breaks} | {scenario} | {seeds} | {:.1} | {by} |", time.as_secs_f64());
-    }
+        let found = found.map_err(|error| format!("{name} cannot be run: {error}"))?;
+        let by = found.as_deref().unwrap_or("**not found**");
+        println!("| {name} | {rule} | {breaks} | {:.1} | {by} |", begun.elapsed().as_secs_f64());
+        found.ok_or_else(|| format!("not found: {name}"))
+    });
+    println!("\n{} of {} bugs are found", results.iter().flatten().count(), results.len());
+    wrong.extend(results.into_iter().filter_map(Result::err));
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
 }
 
@@ -139,9 +135,9 @@ pub(crate) fn canaries() -> Result<(), String> {
     let binary = build_quickly(&copy_sources(&root, &table)?)?;
     let outcomes = threads::map(&canaries, canaries.len(), |canary| hunt(&binary, canary, CANARY_SEEDS));
     for (Mutant { name, .. }, outcome) in canaries.into_iter().zip(outcomes) {
-        let Outcome { found, seeds, time } = outcome?;
-        let by = found.ok_or_else(|| format!("{seeds} seeds do not find the deliberate bug {name}"))?;
-        println!("{name} is found after {seeds} seeds and {:.1} s: {by}", time.as_secs_f64());
+        let by =
+            outcome?.ok_or_else(|| format!("{CANARY_SEEDS} seeds do not find the deliberate bug {name}"))?;
+        println!("{name} is found by {by}");
     }
     Ok(())
 }
@@ -172,23 +168,20 @@ fn build_quickly(sources: &Path) -> Result<PathBuf, String> {
     Ok(target.join(workspace::PROFILE).join("quoin-sim"))
 }
 
-/// Runs seeds with a mutant until one fails that passes without it.
-fn hunt(binary: &Path, mutant: &Mutant, seeds: u64) -> Result<Outcome, String> {
-    let begun = clock::now();
-    let mut from = 0;
-    let mut found = None;
-    while from < seeds && found.is_none() {
-        let failure = simulate(binary, &mutant.name, &mutant.scenario, from, seeds - from)?;
-        let Some(Failure { seed, problem }) = failure else {
-            from = seeds;
-            break;
-        };
-        from = seed + 1;
-        if !problem.contains(UNRELATED) && simulate(binary, "", &mutant.scenario, seed, 1)?.is_none() {
-            found = Some(found_by(&problem));
+/// Runs seeds with a mutant until one fails that passes without it, and returns that seed and its checker.
+fn hunt(binary: &Path, mutant: &Mutant, seeds: u64) -> Result<Option<String>, String> {
+    let Mutant { name, scenario, .. } = mutant;
+    let end = mutant.seed.saturating_add(seeds);
+    let mut from = mutant.seed;
+    while from < end
+        && let Some(Failure { seed, problem }) = simulate(binary, name, scenario, from, end - from)?
+    {
+        if !problem.contains(UNRELATED) && simulate(binary, "", scenario, seed, 1)?.is_none() {
+            return Ok(Some(format!("seed {seed} of {scenario}: {}", found_by(&problem))));
         }
+        from = seed + 1;
     }
-    Ok(Outcome { found, seeds: from, time: begun.elapsed() })
+    Ok(None)
 }
 
 /// Runs up to this many seeds until one fails.

@@ -31,11 +31,24 @@ pub(super) struct Mutant {
     /// The simulator's scenario to run.
     #[serde(default = "default_scenario")]
     pub(super) scenario: String,
+    /// Where the search begins, if the first seeds do not find it.
+    #[serde(default)]
+    pub(super) seed: u64,
+    /// The test that finds it instead of the simulator.
+    pub(super) test: Option<Test>,
     /// Whether `cargo xtask test` checks that the simulator finds it.
     #[serde(default)]
     pub(super) canary: bool,
     #[serde(rename = "edit")]
     edits: Vec<Edit>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Test {
+    pub(super) package: String,
+    /// With its modules.
+    pub(super) name: String,
 }
 
 #[derive(Deserialize)]

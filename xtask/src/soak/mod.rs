@@ -10,9 +10,7 @@ mod suites;
 use crate::{checks, clock, threads, tools, workspace};
 use std::ffi::OsStr;
 use std::hash::{BuildHasher, RandomState};
-use std::num::NonZero;
 use std::process::Command;
-use std::thread;
 use std::time::Duration;
 use suites::{SUITES, Suite};
 
@@ -164,7 +162,7 @@ fn run_seeds(minutes: u64) -> Result<(), String> {
     let plan = Plan {
         scenarios: list.lines().map(|line| line.split(' ').collect()).collect(),
         span: Duration::from_secs(minutes.saturating_mul(60)),
-        processors: thread::available_parallelism().map_or(1, NonZero::get) as u32,
+        processors: threads::processors() as u32,
     };
     let processors = Vec::from_iter(0..plan.processors);
     let begun = clock::now();
