@@ -2,10 +2,8 @@
 
 use crate::{lint, threads, workspace};
 use std::collections::BTreeSet;
-use std::num::NonZero;
 use std::path::Path;
 use std::process::Command;
-use std::thread;
 
 /// How many seeds of each scenario `cargo xtask test` runs. They begin at 0 in every run, so that an old bug does not
 /// fail an unrelated change.
@@ -98,13 +96,17 @@ pub(crate) fn check() -> Result<(), String> {
     for (scenario, seeds) in SEEDS {
         runs.push(vec!["--scenario", scenario, "--seed", "0", "--seeds", seeds]);
     }
-    let processors = thread::available_parallelism().map_or(1, NonZero::get);
-    let done = threads::map(&runs, processors, |arguments| simulate(arguments));
-    let failed = done.iter().filter(|(_, has_passed)| !has_passed).count();
+    let done = threads::map(&runs, threads::processors(), |arguments| simulate(arguments));
+    let failed: Vec<String> = runs
+        .iter()
+        .zip(&done)
+        .filter(|(_, (_, has_passed))| !has_passed)
+        .map(|(run, _)| format!("cargo xtask sim {}", run.join(" ")))
+        .collect();
     let reached = done.iter().flat_map(|(marks, _)| marks).map(String::as_str).collect();
-    match failed {
+    match failed.len() {
         0 => marks_below(&workspace::root().join("crates")).and_then(|marks| check_marks(&marks, &reached)),
-        failed => Err(format!("{failed} runs failed: see above for the seeds and how to repeat them")),
+        _ => Err(format!("these runs failed:\n{}", failed.join("\n"))),
     }
 }
 
@@ -141,7 +143,9 @@ fn marks_in(text: &str) -> Vec<String> {
 /// failed.
 fn simulate(arguments: &[&str]) -> (Vec<String>, bool) {
     let binary = workspace::built("quoin-sim");
-    let mut command = Command::new(&binary);
+    // It works in virtual time, so it can give way to the tests that run beside it.
+    let mut command = Command::new("nice");
+    command.args(["-n", "19"]).arg(&binary);
     let (output, has_passed) =
         match command.args(arguments).arg("--marks").current_dir(workspace::root()).output() {
             Ok(ran) => (

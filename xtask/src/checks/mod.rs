@@ -94,8 +94,19 @@ pub(crate) fn build() -> Result<(), String> {
     if outcome.has_passed() { Ok(()) } else { Err(outcome.failures.join("\n")) }
 }
 
+/// The simulator uses the processor time that the other steps leave, so its own step is only the wait for the rest.
 fn test(selection: &Selection) -> Outcome {
-    let mut outcome = if selection.has_ordinary { without_clusters() } else { Outcome::default() };
+    if !selection.has_ordinary {
+        return groups_and_clusters(selection);
+    }
+    thread::scope(|scope| {
+        let simulator = scope.spawn(sim::check);
+        without_clusters().and(groups_and_clusters(selection)).and(check("simulator", || join(simulator)))
+    })
+}
+
+fn groups_and_clusters(selection: &Selection) -> Outcome {
+    let mut outcome = Outcome::default();
     if selection.has(Group::Canaries) {
         outcome = outcome.and(check("canaries", mutants::canaries));
     }
@@ -128,7 +139,6 @@ fn without_clusters() -> Outcome {
         .and(check("doc tests", || workspace::run(&mut doc_tests)))
         .and(check("chart", || chart::check(&workspace::built("quoin"))))
         .and(step("the crates' tests", || tests("not package(quoin-e2e)")))
-        .and(check("simulator", sim::check))
 }
 
 fn tests(filter: &str) -> Outcome {
