@@ -83,6 +83,14 @@ pub(crate) fn check_version(what: &str, found: u32) -> Result<(), Error> {
     Err(Error::UnknownVersion { what: what.to_owned(), found, known: "2" })
 }
 
+/// The same for the header of a file of map entries. One with a wrong checksum names no version: it is damaged, and that
+/// must not cost the disk, because every entry has its own checksum.
+pub(crate) fn check_map_version(what: &str, header: &[u8], magic: [u8; 8], salt: Salt) -> Result<(), Error> {
+    let word = |at: usize| u32::from_le_bytes(std::array::from_fn(|index| header[at + index]));
+    let is_intact = header.starts_with(&magic) && word(12) == salt.checksum(&[&header[..12], &header[16..]]);
+    if is_intact { check_version(what, word(8)) } else { Ok(()) }
+}
+
 /// `length` rounded up to a multiple of `unit`.
 pub(crate) const fn round_up(length: usize, unit: usize) -> usize {
     length.next_multiple_of(unit)

@@ -8,7 +8,7 @@ use crate::Error;
 use crate::bitmap::Bitmap;
 use crate::format::checkpoint::{ChunkEntries, ReplicaState};
 use crate::format::entry::Entry;
-use crate::format::{FORMAT_VERSION, Salt, check_version};
+use crate::format::{FORMAT_VERSION, Salt, check_map_version};
 use crate::maps::entry_file::EntryFile;
 use crate::maps::map_file::{
     CHUNK_BYTES, CHUNK_ENTRIES, HEADER_BYTES, MapFile, PREFETCH_CHUNKS, bytes_of, chunk_offset, chunks_of,
@@ -89,12 +89,7 @@ impl ExtentMap {
         let MapFile { map, replica, salt, .. } = &self.file;
         let mut found = [0; 40];
         map.load(0, &mut found);
-        if &found[..8] == MAGIC {
-            check_version(
-                &file_name(*replica),
-                u32::from_le_bytes([found[8], found[9], found[10], found[11]]),
-            )?;
-        }
+        check_map_version(&file_name(*replica), &found, *MAGIC, *salt)?;
         if found == header(*salt, *replica, segment_bytes) {
             return Ok(());
         }

@@ -6,7 +6,7 @@
 
 use crate::device::Device;
 use crate::format::entry::{Cell, ENTRY_BYTES, EntryBytes, MapId};
-use crate::format::{BLOCK, FORMAT_VERSION, Salt, check_version};
+use crate::format::{BLOCK, FORMAT_VERSION, Salt, check_map_version};
 use crate::maps::entry_file::EntryFile;
 use crate::maps::uncached::MapRead;
 use crate::write_back::WriteBack;
@@ -94,9 +94,7 @@ impl Pool {
         if length >= HEADER_BYTES {
             map.load(0, &mut found);
         }
-        if &found[..8] == MAGIC {
-            check_version(NAME, u32::from_le_bytes([found[8], found[9], found[10], found[11]]))?;
-        }
+        check_header(&found, salt)?;
         let count = length.saturating_sub(HEADER_BYTES) / CHUNK_BYTES as u64;
         Ok(Self {
             map,
@@ -347,6 +345,11 @@ pub(crate) fn store(
 pub(crate) fn empty_chunk(salt: Salt, map: MapId, first: ExtentIndex, entries: u32) -> Vec<u8> {
     let extents = (first.0..first.0 + entries).map(ExtentIndex);
     extents.flat_map(|extent| Cell::Empty.encode(salt, map, extent)).collect()
+}
+
+/// Refuses a file of an unknown version.
+pub(crate) fn check_header(header: &[u8; 16], salt: Salt) -> Result<(), Error> {
+    check_map_version(NAME, header, *MAGIC, salt)
 }
 
 /// Magic, format version, checksum; the rest of the first block is zero.

@@ -66,6 +66,11 @@ pub fn check(dir: &Arc<dyn Dir>, progress: &mut dyn FnMut(Progress)) -> Result<R
             report.add(Part::Checkpoint, Error::io(checkpoint::file_name(number))(error))?;
         }
     }
+    let mut header = [0; 16];
+    // A disk that has never had a snapshot lacks this header.
+    if offline.layers_file().is_ok_and(|file| file.read_at(&mut header, 0).is_ok()) {
+        pool::check_header(&header, offline.salt)?;
+    }
     match offline.replay(&mut report) {
         Ok(found) => offline.check_replicas(&found, &mut report, progress)?,
         Err(error) => report.add(Part::Journal, error)?,

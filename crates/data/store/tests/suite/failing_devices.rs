@@ -4,7 +4,7 @@
 use crate::common::*;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation, OsDir};
 use quoin_store::{Engine, Error, ReadOutcome, Scrub, View, check};
-use quoin_types::ReplicaId;
+use quoin_types::{DiskId, ReplicaId, Seq, SnapshotId};
 use std::io::IoSlice;
 use std::path::Path;
 use std::process::Command;
@@ -103,17 +103,38 @@ fn damage_to_one_of_two_is_survived_and_to_both_is_named() {
     assert!(starts_of(&image).unwrap_err().to_string().starts_with("the checkpoint is damaged"));
 }
 
+/// The files of map entries, and the lengths of their headers.
+const MAP_FILES: [(&str, usize); 2] = [("map.1", 40), ("layers", 16)];
+
+/// A disk with a snapshot and a flipped bit in the version of one file. Its next start reads all maps.
+fn with_changed_version(name: &str) -> (MemDir, DiskId) {
+    let (dir, mut engine) = clean_disk(8);
+    write(&mut engine, ONE, 1, 0, &[1]).unwrap();
+    engine.create_snapshot(ONE, SnapshotId(1), Seq(1)).unwrap();
+    write(&mut engine, ONE, 2, 0, &[2]).unwrap();
+    checkpoint(&mut engine);
+    remove_summaries(&dir);
+    flip(&dir, name, 8, 0x40);
+    (dir.process_crash(), engine.identity().disk)
+}
+
 #[test]
 fn a_structure_of_another_version_is_refused_by_name() {
-    let (memory, _, engine) = faulty();
-    drop(engine);
-    for (name, at) in [("superblock", 8), ("map.1", 8)] {
-        flip(&memory, name, at, 0x40);
-        let error = try_open(Arc::new(memory.process_crash()), 1).err().unwrap();
+    for (name, length) in MAP_FILES.into_iter().chain([("superblock", 64)]) {
+        let (dir, disk) = with_changed_version(name);
+        let header = bytes_of(&dir, name);
+        let checksum = crc32fast::hash(&[&disk.0[..], &header[..12], &header[16..length]].concat());
+        overwrite(&dir, name, 12, &checksum.to_le_bytes());
+        let error = try_open(Arc::new(dir), 1).err().unwrap();
         assert!(matches!(error, Error::UnknownVersion { .. }) && error.to_string().contains(name), "{error}");
-        flip(&memory, name, at, 0x40);
     }
-    open(&memory);
+}
+
+#[test]
+fn a_flipped_bit_in_the_version_of_a_map_does_not_cost_the_disk() {
+    for (name, _) in MAP_FILES {
+        assert_eq!(read(&mut open(&with_changed_version(name).0), ONE, 0, 1), [2], "{name}");
+    }
 }
 
 /// A write that stops half-way never counts as complete, whether or not the system reports an error.
