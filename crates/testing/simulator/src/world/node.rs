@@ -7,7 +7,7 @@ use super::manager::{HEARTBEAT, is_refused, reply};
 use super::network::{CALLED, CALLER, ConnId};
 use super::rolled_back::Rollback;
 use super::{Defect, Event, Machine, Process, World};
-use crate::checker::{never_stalled, only_failed_disks_end_nodes};
+use crate::checker::{never_stalled, only_failed_disks_end_nodes, power_loss_is_noticed};
 use crate::clock::Clock;
 use crate::disk::SimDisk;
 use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
@@ -143,6 +143,8 @@ pub(crate) struct NodeProcess {
     has_lost_records: bool,
     /// How many losses of power looked to the node like a disk that was detached and mounted again, without a boot.
     remounts: u64,
+    /// The disk that it was using when it lost power, until the next start.
+    pub(super) cut_off: Option<DiskId>,
     /// As of the last heartbeat.
     scrub_progress: Option<storage::ScrubProgress>,
     id: NodeId,
@@ -179,6 +181,7 @@ impl NodeProcess {
             rotted: false,
             has_lost_records: false,
             remounts: 0,
+            cut_off: None,
             scrub_progress: None,
             id: NodeId(0),
             instance: InstanceId::default(),
@@ -315,9 +318,11 @@ impl World {
         let process = &mut self.nodes[index];
         let Some(unopened) = process.volatile.unopened.take() else { return };
         match unopened.open(boot, options(&self.setup), StartMark::from(process.instance)) {
-            Ok(opened) => {
-                process.volatile.opened = Some(opened);
+            Ok((engine, opened)) => {
+                let noticed = power_loss_is_noticed::check(process.cut_off.take(), &engine, &opened);
+                process.volatile.opened = Some((engine, opened));
                 process.has_lost_records |= std::mem::take(&mut process.rotted);
+                self.fail_if(noticed);
             }
             // Other users have the space for now; the supervisor tries again.
             Err(quoin_store::Error::Io { .. } | quoin_store::Error::NoSpace) => {
@@ -412,7 +417,7 @@ impl World {
         }
         let seed = self.disk_random.next();
         let process = &mut self.nodes[index];
-        process.node = None;
+        process.cut_off = process.node.take().map(|node| node.engine().identity().disk).or(process.cut_off);
         process.volatile = Volatile::default();
         process.incarnation += 1;
         process.paused_until = 0;

@@ -58,6 +58,7 @@ impl World {
         self.kill(Process::Node(index), away);
         let process = &mut self.nodes[index];
         process.disk = image.content;
+        process.cut_off = None;
         process.rollback.restored = last_start(&process.disk);
         self.lost_disks.extend(process.disk_id.take());
         self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
