@@ -93,8 +93,8 @@ fn a_cluster_outlives_its_first_manager_a_reboot_and_a_reinstall() {
     three.sh(&format!("{add} --reuse")).ok();
     assert_whole(three);
     one.kill();
-    // Until then, a new copy may still be placed there.
-    three.until("quoin status | grep 'host-1 has been down'");
+    // Until then, a new copy may still be placed there. Its manager or gateway may be reported as down earlier.
+    three.until("quoin status | grep '! host-1 has been down'");
     three.sh("quoin volume create other --size 1MiB --copies 1").ok();
 }
 
