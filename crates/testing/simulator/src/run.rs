@@ -194,9 +194,8 @@ fn outlive_defects(world: &mut World) -> Result<(), String> {
         // Further requests would only make the run longer.
         world.workload.active &= world.now < unchanged.1 + REST_MIN / 10;
         // A standby or a demoted volume has no clients' gateway to ask. It is opened and checked later.
-        let is_closed = |id| world.managers.volume(id).is_some_and(|volume| !volume.is_primary());
         world.now >= unchanged.1 + REST_MIN
-            && world.volumes.keys().all(|id| is_closed(*id) || is_in_sync(world, *id))
+            && world.volumes.keys().all(|id| world.closed_volume(*id).is_some() || is_in_sync(world, *id))
     })?;
     if world.managers.volumes().any(|volume| volume.standby.is_some()) {
         quoin_types::mark!("standbys.outlived_defects");

@@ -29,10 +29,14 @@ fn fallback(volume: &Volume) -> Option<(Series, JobId)> {
 }
 
 impl World {
+    /// The volume, if it is a standby or demoted.
+    pub(crate) fn closed_volume(&self, id: VolumeId) -> Option<&Volume> {
+        self.managers.volume(id).filter(|volume| !volume.is_primary())
+    }
+
     /// The volumes with clients that are standbys or demoted.
     fn closed_volumes(&self) -> Vec<Volume> {
-        let used = self.volumes.keys().filter_map(|id| self.managers.volume(*id));
-        used.filter(|volume| !volume.is_primary()).cloned().collect()
+        self.volumes.keys().filter_map(|id| self.closed_volume(*id)).cloned().collect()
     }
 
     /// Whether it is a standby, or one follows it.
