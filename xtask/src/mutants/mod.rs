@@ -4,7 +4,7 @@
 //! of the sources, as switches. So the simulator is built only once, and an environment variable says which bug it has.
 //! First it runs without a bug and must find nothing; then it runs with each bug until a seed fails.
 //!
-//! `cargo xtask test` does the same for a few bugs, the canaries.
+//! `cargo xtask test --group canaries` does the same for a few bugs, the canaries.
 
 mod copy;
 mod rare;
@@ -28,7 +28,7 @@ pub(crate) const SEEDS: u64 = 1000;
 const CANARY_SEEDS: u64 = 30;
 
 /// Parts of the simulator's messages, and the checkers that they come from. The first match counts.
-const CHECKERS: [(&str, &str); 43] = [
+const CHECKERS: [(&str, &str); 44] = [
     ("differs from its snapshot", "backups equal their snapshots"),
     ("is not whole", "backups are whole"),
     ("was reported as", "backups are listed as reported"),
@@ -49,6 +49,7 @@ const CHECKERS: [(&str, &str); 43] = [
     ("sessions that had not ended", "ended sessions do not count"),
     ("a flush is answered", "flushed is durable"),
     ("was durable, but has", "no amnesia"),
+    ("has lost power, but", "power loss is noticed"),
     ("is of disk", "no amnesia"),
     ("forgot that it promised", "no amnesia"),
     ("acknowledges a write requested", "single writer"),

@@ -36,7 +36,7 @@ pub(super) struct Mutant {
     pub(super) seed: u64,
     /// The test that finds it instead of the simulator.
     pub(super) test: Option<Test>,
-    /// Whether `cargo xtask test` checks that the simulator finds it.
+    /// Whether `cargo xtask test --group canaries` checks that the simulator finds it.
     #[serde(default)]
     pub(super) canary: bool,
     #[serde(rename = "edit")]
