@@ -19,7 +19,7 @@ const PLAN: Plan = Plan { clients: 2, blocks: 16384, reads_of_ten: 3, ..Plan::PL
 /// So many answers show that the clients are being served.
 const REQUESTS: u64 = 100;
 
-/// Measures how long clients wait when something fails. Takes about two minutes
+/// Measures how long clients wait when something fails. Takes about five minutes
 #[derive(Parser)]
 struct Options {
     /// How long each fault lasts
