@@ -63,6 +63,10 @@ impl MoverReport {
 impl Live {
     /// Takes a heartbeat. Returns `false` if there is no room for another mover.
     pub(crate) fn hear_mover(&mut self, instance: InstanceId, report: MoverReport) -> bool {
+        if self.movers.get(&instance).is_some_and(|known| known.left) {
+            // It was sent before the mover said that it is stopping.
+            return true;
+        }
         if self.movers.len() >= MOVERS_MAX && !self.movers.contains_key(&instance) {
             let gone = self.movers.iter().find(|(_, known)| !self.is_mover_online(known));
             let Some(gone) = gone.map(|(instance, _)| *instance) else { return false };

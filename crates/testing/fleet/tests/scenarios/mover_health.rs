@@ -31,6 +31,15 @@ fn the_status_lists_the_movers_that_are_online_or_missed() {
     assert_eq!(listed(&site)[1..], [("mover-1".to_owned(), true, 0)]);
 }
 
+#[test]
+fn a_heartbeat_that_arrives_late_does_not_bring_back_a_mover_that_has_stopped() {
+    let mut site = Site::new(4, 1, HOUR);
+    let late = site.movers[0].core.heartbeat(|_| 0);
+    site.fleet.call(v1::MoverHeartbeatRequest { leaving: true, ..late.clone() }).unwrap();
+    site.fleet.call(late).unwrap();
+    assert_eq!(site.fleet.status(true).movers, []);
+}
+
 /// Lets these movers report for a while, without working.
 fn idle(site: &mut Site, movers: &[usize], time: Duration) {
     let end = site.fleet.managers.now() + time;
