@@ -21,7 +21,9 @@ const PIECE_BYTES: usize = 256 << 10;
 /// If no more places of a map have changed, its flush writes them, unless the device is slow.
 const FEW: usize = 8;
 /// Without haste, the device is left to others after each group for this many times as long as that took.
-const REST_MAX: f64 = 3.0;
+const REST_FACTOR: f64 = 3.0;
+/// The longest rest. A group that took very long has met a stall, and the journal fills up during the rest.
+const REST_MAX: Duration = Duration::from_millis(200);
 
 /// What is left to write. At the end, the maps are durable, and the data file needs a sync.
 pub(crate) struct Round {
@@ -80,7 +82,7 @@ impl Round {
 
     /// Leaves the device to others after a step that took this long.
     pub(crate) fn rest(&self, took: Duration) {
-        self.shared.blocks.file().rest(took.mul_f64(REST_MAX * (1.0 - self.haste())));
+        self.shared.blocks.file().rest(rest_after(took, self.haste()));
     }
 
     /// Writes a part of a file durably, in pieces, because clients may have to wait behind each.
@@ -201,6 +203,10 @@ impl WriteBack {
     }
 }
 
+fn rest_after(took: Duration, haste: f64) -> Duration {
+    took.mul_f64(REST_FACTOR * (1.0 - haste)).min(REST_MAX)
+}
+
 /// Hands neighbouring blocks to the page cache.
 fn write(file: &dyn File, run: &[Block]) -> io::Result<()> {
     let slices: Vec<IoSlice<'_>> = run.iter().map(|(_, block)| IoSlice::new(block)).collect();
@@ -253,4 +259,17 @@ fn flush_all(maps: &[Arc<EntryFile>]) -> io::Result<()> {
         let joined = threads.into_iter().map(|thread| thread.join());
         joined.into_iter().try_for_each(|result| result.unwrap_or_else(|_| Err(io::ErrorKind::Other.into())))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After a rest of half a minute, the storage node would report a disk that works again as hung.
+    #[test]
+    fn a_stall_of_the_device_is_not_followed_by_a_longer_rest() {
+        let rests = [(4, 0.0), (40, 0.0), (40, 1.0), (10_000, 0.0)]
+            .map(|(took_ms, haste)| rest_after(Duration::from_millis(took_ms), haste).as_millis());
+        assert_eq!(rests, [12, 120, 0, 200]);
+    }
 }
