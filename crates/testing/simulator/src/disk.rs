@@ -64,6 +64,11 @@ fn pages_of(range: Range<u64>) -> Range<u64> {
     range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES)
 }
 
+/// How many writes the device needs for these pages, in ascending order. Neighbours share one.
+fn writes_for(pages: impl Iterator<Item = u64>) -> u64 {
+    Vec::from_iter(pages).chunk_by(|a, b| a + 1 == *b && !b.is_multiple_of(WRITE_PAGES_MAX)).count() as u64
+}
+
 impl SimDisk {
     /// `filesystem_bytes` is the size of the filesystem, if it is limited.
     pub(crate) fn new(
@@ -192,15 +197,14 @@ impl SimDisk {
         }
     }
 
-    /// Gives the device the written pages of this range, and returns how long it needs. Neighbours take one write.
+    /// Gives the device the written pages of this range, and returns how long it needs.
     fn write_out(&self, name: &str, range: Range<u64>) -> Duration {
         self.with(|switches| {
             let (Some(rate), Some(pages)) = (switches.writes_per_second, switches.unsynced.get_mut(name))
             else {
                 return Duration::ZERO;
             };
-            let pages: Vec<u64> = pages.extract_if(pages_of(range), |_| true).collect();
-            let writes = pages.chunk_by(|a, b| a + 1 == *b && !b.is_multiple_of(WRITE_PAGES_MAX)).count();
+            let writes = writes_for(pages.extract_if(pages_of(range), |_| true));
             Duration::from_secs_f64(writes as f64 / rate as f64)
         })
     }
@@ -209,9 +213,9 @@ impl SimDisk {
         self.with(|switches| switches.unsynced.remove(name));
     }
 
-    /// How many pages of data and maps were written and not synced.
-    pub(crate) fn unsynced_pages(&self) -> u64 {
-        self.with(|switches| switches.unsynced.values().map(|pages| pages.len() as u64).sum())
+    /// How many writes the device needs for the data and maps that are not synced.
+    pub(crate) fn unsynced_writes(&self) -> u64 {
+        self.with(|switches| switches.unsynced.values().map(|pages| writes_for(pages.iter().copied())).sum())
     }
 
     /// Allocates the blocks that a write needs.

@@ -858,7 +858,7 @@ fn device_time(process: &NodeProcess, lane: Lane, now: Nanos, rate: u64) -> Nano
     let writes = match lane {
         Lane::Sync if has_checkpoint => 1 + never_stalled::WRITES_AHEAD,
         Lane::Sync => 1,
-        Lane::Checkpoint => process.disk.unsynced_pages(),
+        Lane::Checkpoint => process.disk.unsynced_writes(),
         _ => 0,
     };
     writes * SECOND / rate
