@@ -35,8 +35,8 @@ impl Cataloguer {
         Self { latest, durable }
     }
 
-    pub(super) fn take(&self, list: &ReplicaAssignments) {
-        self.latest.send_if_modified(|known| catalog::update(known, list));
+    pub(super) fn take(&self, list: &ReplicaAssignments, on_disk: BTreeSet<u64>) {
+        self.latest.send_if_modified(|known| catalog::update(known, list, on_disk));
     }
 
     /// Waits until the sources and keys of all volumes that are known now would survive a loss of power.
@@ -124,7 +124,7 @@ mod tests {
         };
         let wait = async {
             let cataloguer = Cataloguer::start(dir.clone());
-            cataloguer.take(&list);
+            cataloguer.take(&list, BTreeSet::new());
             cataloguer.until_sources_and_keys_are_durable().await;
             (0..16).for_each(|seed| assert_eq!(load(&dir.crash(seed)).unwrap().volumes, list.volumes));
         };

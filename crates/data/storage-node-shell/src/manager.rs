@@ -110,7 +110,9 @@ async fn watch_once(shell: &Shell, cataloguer: &Cataloguer) -> Result<(), Status
         let nodes = next.roster.iter().flat_map(|roster| &roster.nodes);
         shell.managers.security().learn_nodes(nodes.map(|node| (node.id, node.name.as_str())));
         whole.update(next);
-        cataloguer.take(&whole);
+        if let Some(node) = &*shell.node.borrow() {
+            cataloguer.take(&whole, node.volumes_on_disk());
+        }
         let assignments = convert::assignments(&whole);
         shell.event(|node, now| node.on_assignments(&assignments, now));
     };

@@ -2,22 +2,34 @@
 //!
 //! It is only needed if all cluster managers are lost. It may be behind, so it does not say which replicas count.
 
-use quoin_api::v1::{Catalog, ReplicaAssignments, Volume};
+use quoin_api::v1::{Catalog, ReplicaAssignments, UnlistedVolume, Volume};
 use std::collections::BTreeSet;
 
 /// Brings a catalog up to date with the managers' whole list, and returns whether it has changed. Older managers send
 /// nothing for it, and one that lags must not set it back.
-pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments) -> bool {
+///
+/// A volume stays in it while it is `on_disk` and not deleted. Recovered or rebuilt managers may not know it, and the next
+/// rebuild needs its size, source and key (rules D3 and K4).
+pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments, mut on_disk: BTreeSet<u64>) -> bool {
     let ReplicaAssignments { revision, roster, volumes, deleted, .. } = list;
     let is_news = roster.is_some()
         && *revision > catalog.revision
         && (roster, volumes, deleted) != (&catalog.roster, &catalog.volumes, &catalog.deleted);
     if is_news {
+        for id in volumes.iter().map(|volume| &volume.id).chain(deleted) {
+            on_disk.remove(id);
+        }
+        let unlisted = catalog
+            .descriptions()
+            .filter(|(_, volume)| on_disk.contains(&volume.id))
+            .map(|(revision, volume)| UnlistedVolume { revision, volume: Some(volume.clone()) })
+            .collect();
         *catalog = Catalog {
             revision: *revision,
             roster: roster.clone(),
             volumes: volumes.clone(),
             deleted: deleted.clone(),
+            unlisted,
         };
     }
     is_news
@@ -54,6 +66,28 @@ mod tests {
             ReplicaAssignments { roster: None, ..list(7, 3) },
             list(8, 4),
         ];
-        assert_eq!(lists.map(|list| update(&mut catalog, &list)), [true, false, false, false, true]);
+        assert_eq!(
+            lists.map(|list| update(&mut catalog, &list, BTreeSet::new())),
+            [true, false, false, false, true]
+        );
+    }
+
+    #[test]
+    fn an_unlisted_volume_stays_until_it_is_listed_deleted_or_gone_from_the_disk() {
+        let mut catalog = Catalog::default();
+        let mut after = |revision, listed: &[u64], deleted: &[u64], on_disk: &[u64]| {
+            let list = ReplicaAssignments {
+                revision,
+                roster: Some(Roster::default()),
+                volumes: listed.iter().map(|id| Volume { id: *id, ..Volume::default() }).collect(),
+                deleted: deleted.to_vec(),
+                ..ReplicaAssignments::default()
+            };
+            update(&mut catalog, &list, on_disk.iter().copied().collect());
+            Vec::from_iter(catalog.descriptions().map(|(revision, volume)| (volume.id, revision)))
+        };
+        after(10, &[1, 2, 3, 4, 5], &[], &[]);
+        assert_eq!(after(20, &[], &[], &[1, 2, 3, 4]), [(1, 10), (2, 10), (3, 10), (4, 10)]);
+        assert_eq!(after(30, &[1], &[2], &[1, 2, 3]), [(1, 30), (3, 10)]);
     }
 }

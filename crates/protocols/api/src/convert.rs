@@ -77,6 +77,14 @@ impl v1::LocateRequest {
     }
 }
 
+impl v1::Catalog {
+    /// All its volumes, listed or not, each with the revision that its description is from.
+    pub fn descriptions(&self) -> impl Iterator<Item = (u64, &v1::Volume)> {
+        let unlisted = self.unlisted.iter().filter_map(|one| Some((one.revision, one.volume.as_ref()?)));
+        self.volumes.iter().map(|volume| (self.revision, volume)).chain(unlisted)
+    }
+}
+
 impl v1::Volume {
     /// The figures of one of its snapshots, if they are known.
     pub fn space_of(&self, snapshot: &v1::Snapshot) -> Option<v1::SnapshotSpace> {

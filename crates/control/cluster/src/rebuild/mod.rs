@@ -1,6 +1,6 @@
 //! Rebuilds the state from the inventories of the storage nodes' disks, when all managers are lost.
 //!
-//! Names and settings come from the newest catalog that has them. Which replicas count follows from what they contain
+//! Names and settings come from the catalog that heard of them last. Which replicas count follows from what they contain
 //! (`segment`), so a catalog that is behind cannot lose a write.
 
 mod lineage;
@@ -84,8 +84,7 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
     let mut catalogs: Vec<&Catalog> = inventories.iter().filter_map(|disk| disk.catalog.as_ref()).collect();
     catalogs.sort_by_key(|catalog| catalog.revision);
     let roster = catalogs.last().and_then(|catalog| catalog.roster.as_ref());
-    let described: BTreeMap<u64, &v1::Volume> =
-        catalogs.iter().flat_map(|catalog| &catalog.volumes).map(|volume| (volume.id, volume)).collect();
+    let described = newest_descriptions(&catalogs);
     let deleted: BTreeSet<u64> = catalogs.iter().flat_map(|catalog| &catalog.deleted).copied().collect();
 
     let mut state = first_state(inventories, &catalogs);
@@ -138,13 +137,20 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
     Ok(Rebuilt { state, missing, volumes })
 }
 
+fn newest_descriptions<'a>(catalogs: &[&'a Catalog]) -> BTreeMap<u64, &'a v1::Volume> {
+    let mut all = Vec::from_iter(catalogs.iter().flat_map(|catalog| catalog.descriptions()));
+    all.sort_by_key(|(revision, _)| *revision);
+    all.into_iter().map(|(_, volume)| (volume.id, volume)).collect()
+}
+
 /// A state without nodes and volumes, whose numbers continue after all those on the disks.
 fn first_state(inventories: &[Inventory], catalogs: &[&Catalog]) -> State {
     let highest = |of: fn(&FoundReplica) -> u64| {
         inventories.iter().flat_map(|disk| &disk.replicas).map(of).max().unwrap_or(0)
     };
     let deleted = catalogs.iter().flat_map(|catalog| &catalog.deleted).copied();
-    let restores = catalogs.iter().flat_map(|catalog| &catalog.volumes).flat_map(|volume| &volume.restores);
+    let restores =
+        catalogs.iter().flat_map(|catalog| catalog.descriptions()).flat_map(|(_, volume)| &volume.restores);
     let snapshot = highest(|replica| replica.snapshots.iter().copied().max().unwrap_or(0));
     let counters = Counters {
         volume: deleted.fold(highest(|replica| replica.volume), u64::max),

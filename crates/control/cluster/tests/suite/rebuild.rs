@@ -31,7 +31,7 @@ fn disks(count: u8, replicas: u32) -> Vec<Inventory> {
         ..Default::default()
     };
     let roster = Some(Roster { nodes: (1..=count).map(node).collect(), ..Default::default() });
-    let catalog = Catalog { revision: 10, roster, volumes: vec![volume], deleted: Vec::new() };
+    let catalog = Catalog { revision: 10, roster, volumes: vec![volume], ..Default::default() };
     let disk = |RosterNode { id, name, disk, .. }| {
         let copy = FoundReplica {
             id,
@@ -98,6 +98,17 @@ proptest! {
         prop_assert_eq!(segment.next_voters().count(), points.len().min(replicas as usize));
         let decoded = State::decode(&state.encode()).unwrap();
         prop_assert_eq!(decoded.volumes(), state.volumes());
+    }
+}
+
+#[test]
+fn the_description_of_an_unlisted_volume_counts_by_its_own_revision() {
+    for (revision, expected) in [(9, "db 1 Whole"), (11, "db 2 Incomplete")] {
+        let mut disks = disks(2, 2);
+        let catalog = newest(&mut disks[0]);
+        let volume = Some(v1::Volume { size_bytes: 2 * SEGMENT, ..catalog.volumes.remove(0) });
+        catalog.unlisted.push(v1::UnlistedVolume { revision, volume });
+        assert_eq!(found(&disks), [expected]);
     }
 }
 

@@ -6,6 +6,7 @@ use super::{Fatal, Node, Output};
 use quoin_replication::replica::{Replica, ReplicaMeta};
 use quoin_types::collections::HashSet;
 use quoin_types::{Generation, Moment, ReplicaId, SegmentId};
+use std::collections::BTreeSet;
 
 /// What the cluster managers want for one replica on this disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +37,11 @@ pub enum Wanted {
 }
 
 impl Node {
+    /// The ids of the volumes that have replicas here, whether or not the cluster managers know them.
+    pub fn volumes_on_disk(&self) -> BTreeSet<u64> {
+        self.replicas.values().map(|replica| replica.meta().segment.volume.0).collect()
+    }
+
     /// Applies the cluster managers' list for this disk. Replicas that are not on it are reported and kept until the
     /// managers say that they are unwanted ([`Node::on_unwanted`]), because the list may be older than the replica.
     ///

@@ -544,7 +544,10 @@ impl World {
     }
 
     pub(super) fn node_sees(&mut self, index: usize, view: &v1::ReplicaAssignments) {
-        quoin_storage_node::catalog::update(&mut self.nodes[index].catalog, view);
+        let process = &mut self.nodes[index];
+        if let Some(node) = &process.node {
+            quoin_storage_node::catalog::update(&mut process.catalog, view, node.volumes_on_disk());
+        }
         let assignments = quoin_storage_node::convert::assignments(view);
         self.node_event(index, |node, now| node.on_assignments(&assignments, now));
     }

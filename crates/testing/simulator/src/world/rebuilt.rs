@@ -10,7 +10,7 @@ use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{Member, Request};
 use quoin_disk::{Dir, MemDir};
 use quoin_storage_node::inventory;
-use quoin_types::{SnapshotId, VolumeId};
+use quoin_types::{SnapshotId, VolumeId, mark};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
@@ -84,6 +84,9 @@ impl World {
             inventory::take(&disk, 0).map(|found| Inventory { name: process.name.clone(), catalog, ..found })
         };
         let inventories: Vec<Inventory> = self.nodes.iter().map(take).collect::<Result<_, _>>()?;
+        if self.nodes.iter().any(|process| !process.catalog.unlisted.is_empty()) {
+            mark!("rebuild.finds_unlisted_volume");
+        }
         let rebuilt = rebuild(&inventories, 0)?;
         self.trace.line(self.now, || format!("rebuilt {:?} from {inventories:?}", rebuilt.state.volumes()));
         self.check_found(&rebuilt.volumes)?;
