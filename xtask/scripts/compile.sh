@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The compiler of the workspace's own crates in `cargo xtask test`. It is Clippy, so that the lints need no build of
-# their own. It also sets two options for single targets, which cargo's profiles can only set for whole crates.
+# their own. It also sets an option for single targets, which cargo's profiles can only set for whole crates.
 # It needs bash, because dash drops variables with a hyphen in their name, such as CARGO_BIN_EXE_quoin-sim.
 
 # Whether this is the integration test of a crate whose tests spend much of their time in their own code. Cargo sets
@@ -16,7 +16,5 @@ is_long_test() {
 case " $* " in
     # For most test programs, optimizing takes much longer than running them.
     *" --test "*) is_long_test || set -- "$@" -C opt-level=0 ;;
-    # The program is linked for the packages at once, so that they need no second build.
-    *" --crate-name quoin "*) set -- "$@" -C "linker=$XTASK_LINKER" ;;
 esac
 exec clippy-driver "$@"
