@@ -49,6 +49,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
     (&[StorageNode], "Agent", "RegisterNode NodeHeartbeat WatchReplicas ReportReplicas"),
     (&[Gateway], "Agent", "Attach Detach SetReservations AnnounceLogin GatewayHeartbeat WatchGateway"),
     (&[Admin, Gateway], "Cluster", "GetMachine AdmitRole FetchAuthorities DrainMachine RemoveMachine"),
+    (&[Admin, StorageNode, Gateway, Mover], "Cluster", "ReportShutdown"),
     (&[Mover], "Agent", "MoverHeartbeat"),
     (&[StorageNode, Gateway, Mover], "Agent", "Answer"),
     (&[Manager], "Raft", "Exchange Install InstallPieces Greet"),

@@ -27,6 +27,15 @@ impl Machine {
             .iter()
             .filter_map(|process| if let Process::Node(id) = process { Some(*id) } else { None })
     }
+
+    /// The addresses of its managers.
+    pub(crate) fn managers(&self) -> BTreeSet<String> {
+        let managers = self.processes.iter().filter_map(|process| match process {
+            Process::Manager(address) => Some(address.clone()),
+            _ => None,
+        });
+        managers.collect()
+    }
 }
 
 /// All machines of a cluster.

@@ -58,8 +58,8 @@ impl<'a> Stopping<'a> {
         Self { view, machines: Machines::new(&view), nodes, in_maintenance, is_down }
     }
 
-    /// Which volumes need this machine, and why, in words.
-    pub(crate) fn harms_volumes(&self) -> Option<String> {
+    /// Which of the volumes that `counts` accepts need this machine, and why, in words.
+    pub(crate) fn harms_volumes(&self, counts: impl Fn(&Volume) -> bool) -> Option<String> {
         let state = self.view.state;
         let triage = Triage::new(&self.view);
         let here = self.nodes.iter().flat_map(|node| state.needed_on(*node));
@@ -69,9 +69,8 @@ impl<'a> Stopping<'a> {
         let mut lacks = BTreeSet::<(Lack, NodeId)>::new();
         let keeps_managers = self.keeps_all_managers();
         let mut needs_manager = false;
-        for volume in
-            ids.iter().map(|id| &state.volumes()[id]).filter(|volume| !self.has_spare(&triage, volume))
-        {
+        let volumes = ids.iter().map(|id| &state.volumes()[id]);
+        for volume in volumes.filter(|volume| counts(volume) && !self.has_spare(&triage, volume)) {
             let message = self.view.volume_with(volume, volume.served_segments());
             let can_continue_alone =
                 self.view.can_continue_alone(volume) || (volume.may_shrink() && keeps_managers);

@@ -23,6 +23,7 @@ mod refusals;
 mod report;
 mod restarts;
 mod seen;
+mod shutdowns;
 mod space;
 mod upgrade;
 
@@ -50,6 +51,7 @@ use quoin_cluster::{ClusterTime, Host, Process, State};
 use quoin_types::{GatewayId, InstanceId, Moment, NodeId, VolumeId};
 use refusals::Refusals;
 use restarts::Restart;
+use shutdowns::Shutdown;
 use space::DiskSpace;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -99,6 +101,8 @@ pub(crate) struct Live {
     arrivals: BTreeMap<VolumeId, Arrival>,
     /// The processes whose maintenance is proposed, each with its end.
     proposed_maintenance: BTreeMap<Process, ClusterTime>,
+    /// The machines that are shutting down, by their ids.
+    shutdowns: BTreeMap<String, Shutdown>,
     refused_nodes: Refusals,
     refused_gateways: Refusals,
     refused_joins: Refusals,

@@ -41,6 +41,8 @@ pub enum Audience {
     Movers,
     /// Storage nodes, gateways and movers.
     Agents,
+    /// Admins, storage nodes, gateways and movers: root on a machine of the cluster has one of these identities.
+    Hosts,
     /// The other managers.
     Managers,
     /// The leader itself.
@@ -78,6 +80,7 @@ impl Audience {
             Self::Machines => matches!(role, Admin | Gateway),
             Self::Movers => role == Mover,
             Self::Agents => matches!(role, StorageNode | Gateway | Mover),
+            Self::Hosts => matches!(role, Admin | StorageNode | Gateway | Mover),
             Self::Managers => role == Manager,
             Self::Leader => false,
         }

@@ -48,6 +48,7 @@ mod retention;
 mod rollback;
 mod safety;
 mod series;
+mod shutdowns;
 mod sizes;
 mod space;
 mod standby_groups;

@@ -31,6 +31,7 @@ pub(super) mod rollback;
 pub(super) mod rotation;
 pub(super) mod salvage;
 pub(super) mod series;
+pub(super) mod shutdowns;
 pub(super) mod snapshots;
 pub(super) mod standbys;
 pub(super) mod status;

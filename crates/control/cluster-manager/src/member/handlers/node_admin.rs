@@ -133,11 +133,7 @@ impl Leaving {
     fn without_nodes(name: &str, cx: &Context<'_>) -> Option<Self> {
         let machines = Machines::new(&cx.view());
         let machine = machines.all().iter().find(|one| one.name == name && one.nodes().next().is_none())?;
-        let managers = machine.processes.iter().filter_map(|process| match process {
-            Process::Manager(address) => Some(address.clone()),
-            _ => None,
-        });
-        let leaving = Self { managers: managers.collect(), ..Self::default() };
+        let leaving = Self { managers: machine.managers(), ..Self::default() };
         (!leaving.managers.is_empty()).then_some(leaving)
     }
 
@@ -150,7 +146,7 @@ impl Leaving {
     fn obstacle(&self, cx: &Context<'_>) -> Option<String> {
         let stopping = Stopping::new(cx.view(), &self.nodes);
         let voters = cx.consensus.voters_heard(cx.live.patience(), cx.now);
-        stopping.harms_volumes().or_else(|| stopping.stalls_managers(&self.managers, &voters))
+        stopping.harms_volumes(|_| true).or_else(|| stopping.stalls_managers(&self.managers, &voters))
     }
 
     fn command(self, name: &str, at: ClusterTime, until: ClusterTime) -> Command {
