@@ -6,6 +6,7 @@ use crate::options::gateway::check_access_files;
 use crate::options::manager::check_ca;
 use quoin_gateway_shell::{ListenAddress, RunError};
 use quoin_os::scheduling::Urgency;
+use quoin_service::flusher;
 use quoin_service::shutdown::Replacement;
 use std::error::Error;
 use std::os::unix::fs::PermissionsExt;
@@ -81,6 +82,8 @@ fn warn_of_other_modes(config: &quoin_gateway_shell::Config) {
 /// Runs a mover until SIGTERM. It starts a thread for each job.
 pub(crate) fn mover(config: quoin_mover_shell::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("mover", &config.name, logging)?;
+    // Writing back to a volume that is being restored reads from a mover.
+    become_flusher();
     let mut runtime = Builder::new_multi_thread();
     // Requests to repositories hash and encrypt whole packs, so they get other threads than the heartbeats.
     runtime.worker_threads(2).thread_name("mover");
@@ -149,9 +152,20 @@ fn start_logging(role: &str, name: &str, logging: &Logging) -> Result<(), Failur
     Ok(())
 }
 
-/// Sets up logging and the data directory.
+/// For the roles that the kernel may wait for when it writes back to a volume. They have no other thread yet.
+fn become_flusher() {
+    if let Err(error) = flusher::become_one() {
+        tracing::warn!(%error, "without CAP_SYS_RESOURCE, this process may stall when the page cache is full");
+    }
+    if let Err(error) = flusher::drop_capability() {
+        tracing::warn!(%error, "cannot give up CAP_SYS_RESOURCE");
+    }
+}
+
+/// Sets up logging, the protection for full memory, and the data directory.
 fn prepare(role: &str, name: &str, data_dir: &Path, logging: &Logging) -> Result<(), Failure> {
     start_logging(role, name, logging)?;
+    become_flusher();
     std::fs::create_dir_all(data_dir).map_err(|error| {
         Failure::io(format_args!("create the data directory {}", data_dir.display()), &error)
             .hint("the user that runs this role must own `data_dir`")

@@ -169,6 +169,9 @@ fn process_metrics() -> Registry {
     registry.register("quoin_log_lines_lost", help, output::LOST.clone());
     let help = "Connections, calls and messages that were refused because of who sent them";
     registry.register("quoin_refusals", help, refusals::COUNTS.clone());
+    let help = "Whether the kernel knows that it needs this process to write dirty pages back";
+    let is_flusher = prometheus_client::metrics::gauge::ConstGauge::new(i64::from(crate::flusher::is_one()));
+    registry.register("quoin_io_flusher", help, is_flusher);
     registry
 }
 

@@ -10,6 +10,7 @@ pub mod build;
 pub mod busy_poll;
 mod busy_time;
 mod exposition;
+pub mod flusher;
 pub mod host;
 pub mod listener;
 pub mod log_limit;

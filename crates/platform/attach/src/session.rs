@@ -328,7 +328,7 @@ async fn follow_size(shared: Rc<Shared>, sockets: Rc<Renewal>) {
 /// continues unprotected.
 fn protect() {
     let killed_last = fs::write("/proc/self/oom_score_adj", "-900");
-    let flusher = rustix::process::configure_io_flusher_behavior(true);
+    let flusher = quoin_service::flusher::become_one();
     if killed_last.is_err() || flusher.is_err() {
         tracing::warn!("without CAP_SYS_RESOURCE, this process may stall or be killed when memory is short");
     }
