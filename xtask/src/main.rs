@@ -19,6 +19,7 @@ mod workspace;
 use checks::{Group, Selection, report};
 use clap::{Args, Parser, Subcommand};
 use package::Build;
+use released::Release;
 use std::process::ExitCode;
 
 /// Builds, checks and measures Quoin
@@ -60,7 +61,11 @@ enum Task {
     /// Check the Helm chart, its alerts and its dashboard
     Chart,
     /// Build the released versions in target/released, for the upgrade tests
-    Released,
+    Released {
+        /// Only this one, such as 0.4.0
+        #[arg(value_parser = Release::parse)]
+        version: Option<Release>,
+    },
     /// Run one benchmark, or all but `database`, `cloud`, `steady` and `scale`
     Bench {
         #[command(subcommand)]
@@ -159,7 +164,10 @@ fn main() -> ExitCode {
         Task::Package(options) => report("packages", || package::run(options.build())),
         Task::Image(options) => report("image", || image::run(options.build())),
         Task::Chart => report("chart", chart::run),
-        Task::Released => report("build of the releases", released::build),
+        Task::Released { version } => {
+            let releases = version.as_ref().map_or(&released::ALL[..], std::slice::from_ref);
+            report("build of the releases", || released::build(releases))
+        }
         Task::Bench { benchmark } => benchmark.map_or_else(bench::run_all, |benchmark| benchmark.run()),
         Task::History(History::Check { file }) => report("history", || history::check(&file)),
         Task::Mutants { canaries: true, .. } => report("canaries", mutants::canaries),

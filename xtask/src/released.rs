@@ -1,46 +1,75 @@
 //! `cargo xtask released`: builds releases from git's history, for the tests that run them beside this version.
 
+use crate::package;
 use crate::workspace::{self, PROFILE, at};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The last release.
-pub(crate) const COMMIT: &str = "4ea71646";
-/// The releases that the upgrade tests run: the last one, and 0.2.0.
-const COMMITS: [&str; 2] = [COMMIT, "b35ac35"];
+/// A released version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Release {
+    version: &'static str,
+    commit: &'static str,
+}
+
+const LAST: Release = Release { version: "0.4.0", commit: "81f4ca6e" };
+const V0_3: Release = Release { version: "0.3.0", commit: "4ea71646" };
+/// The releases that the upgrade tests run.
+pub(crate) const ALL: [Release; 3] = [LAST, V0_3, Release { version: "0.2.0", commit: "b35ac35" }];
+/// The releases whose programs must accept the chart's command lines.
+pub(crate) const FOR_THE_CHART: [Release; 2] = [LAST, V0_3];
 const PROFILES: &str = "\n[profile.";
+
+impl Release {
+    /// Reads a version on the command line.
+    pub(crate) fn parse(version: &str) -> Result<Self, String> {
+        let found = ALL.into_iter().find(|release| release.version == version);
+        found.ok_or_else(|| format!("the tests run {}", ALL.map(|release| release.version).join(", ")))
+    }
+
+    /// Where [`build`] leaves its program.
+    pub(crate) fn program(self) -> PathBuf {
+        self.dir().join("quoin")
+    }
+
+    fn dir(self) -> PathBuf {
+        workspace::target().join("released").join(self.commit)
+    }
+}
 
 /// Whether the releases' sources are available. A shallow clone or an exported tree lacks them.
 pub(crate) fn is_in_history() -> bool {
-    COMMITS.iter().all(|commit| {
+    ALL.iter().all(|Release { commit, .. }| {
         workspace::output(&mut git(&["cat-file", "-e", &format!("{commit}^{{commit}}")])).is_ok()
     })
 }
 
-/// Where [`build`] leaves the program of the last release.
-pub(crate) fn program() -> PathBuf {
-    dir_of(COMMIT).join("quoin")
-}
-
-fn dir_of(commit: &str) -> PathBuf {
-    workspace::target().join("released").join(commit)
-}
-
-/// Provides the releases' programs. They are built once.
-pub(crate) fn build() -> Result<(), String> {
-    if COMMITS.iter().all(|commit| dir_of(commit).join("quoin").exists()) {
+/// Builds those of these releases that are missing: `target/released/COMMIT/quoin`, and beside it `quoin.deb` for the
+/// last release.
+pub(crate) fn build(releases: &[Release]) -> Result<(), String> {
+    let missing: Vec<Release> =
+        releases.iter().copied().filter(|release| !release.program().exists()).collect();
+    if missing.is_empty() {
         return Ok(());
     }
-    let dir = workspace::target().join("released");
-    let (source, target) = (dir.join("source"), dir.join("target"));
-    workspace::empty_dir(&dir)?;
+    let scratch = workspace::target().join("released/scratch");
+    let (source, target) = (scratch.join("source"), scratch.join("target"));
+    workspace::empty_dir(&scratch)?;
     reuse_dependencies(&target)?;
-    for commit in COMMITS {
-        extract(commit, &source)?;
-        compile(commit, &source, &target)?;
+    for release in missing {
+        extract(release.commit, &source)?;
+        let program = compile(release.commit, &source, &target)?;
+        let dir = release.dir();
+        workspace::empty_dir(&dir)?;
+        if release == LAST {
+            let package = package::of_release(&scratch.join("package"), &source, &program, release.version)?;
+            fs::rename(package, dir.join("quoin.deb")).map_err(at(&dir))?;
+        }
+        // This comes last, so that an interrupted build counts as missing.
+        fs::rename(program, release.program()).map_err(at(&dir))?;
     }
-    fs::remove_dir_all(&source).and_then(|()| fs::remove_dir_all(&target)).map_err(at(&dir))
+    fs::remove_dir_all(&scratch).map_err(at(&scratch))
 }
 
 /// Unpacks a release's sources, and gives them today's profiles.
@@ -55,16 +84,14 @@ fn extract(commit: &str, source: &Path) -> Result<(), String> {
     workspace::write(&manifest, with_profiles(&workspace::read(&manifest)?, &today))
 }
 
-fn compile(commit: &str, source: &Path, target: &Path) -> Result<(), String> {
+fn compile(commit: &str, source: &Path, target: &Path) -> Result<PathBuf, String> {
     let mut cargo = workspace::cargo(&["build", "--locked", "--bin", "quoin", "--profile", PROFILE]);
     // A dependency is only reused if it has the same features as in the full test run. There are no examples, but
     // asking for them adds the features that tests need.
     cargo.args(["--workspace", "--examples", "--target-dir"]).arg(target).current_dir(source);
     cargo.env("QUOIN_COMMIT", commit).env_remove("CARGO_BUILD_TARGET");
     workspace::run(&mut cargo)?;
-    let dir = dir_of(commit);
-    workspace::empty_dir(&dir)?;
-    fs::rename(target.join(PROFILE).join("quoin"), dir.join("quoin")).map_err(at(&dir))
+    Ok(target.join(PROFILE).join("quoin"))
 }
 
 /// Most of the work is in dependencies that this version has too. With today's profiles and a copy of what has been

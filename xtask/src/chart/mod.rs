@@ -10,6 +10,7 @@ pub(crate) mod shares;
 mod values;
 
 use crate::package::{self, Build};
+use crate::released::{self, Release};
 use crate::tools::{self, conda};
 use crate::workspace::{self, at};
 use serde_json::Value;
@@ -45,9 +46,13 @@ pub(crate) fn check(program: &Path) -> Result<(), String> {
     ensure(failures.is_empty(), &failures.join("\n"))
 }
 
-/// Checks that an older program accepts the chart's command lines, since an upgrade keeps a user's `image.tag`.
-pub(crate) fn check_older(program: &Path) -> Result<(), String> {
-    check_values_file(&chart().join("values.yaml"), program, &workspace::target().join("chart"))
+/// Checks that older programs accept the chart's command lines, since an upgrade keeps a user's `image.tag`.
+pub(crate) fn check_with_releases() -> Result<(), String> {
+    let (values, scratch) = (chart().join("values.yaml"), workspace::target().join("chart"));
+    released::FOR_THE_CHART.map(Release::program).iter().try_for_each(|program| {
+        workspace::empty_dir(&scratch)?;
+        check_values_file(&values, program, &scratch).map_err(at(program))
+    })
 }
 
 fn values_files() -> Result<Vec<PathBuf>, String> {

@@ -111,8 +111,9 @@ fn groups_and_clusters(selection: &Selection) -> Outcome {
         outcome = outcome.and(check("canaries", mutants::canaries));
     }
     if selection.has(Group::Upgrades) {
-        let chart = || check("chart with the last release", || chart::check_older(&released::program()));
-        outcome = outcome.and(check("build of the releases", released::build).and_then(chart));
+        let chart = || check("chart with the releases", chart::check_with_releases);
+        outcome =
+            outcome.and(check("build of the releases", || released::build(&released::ALL)).and_then(chart));
     }
     if selection.has(Group::Shares) {
         outcome = outcome.and(check("server for shares", chart::shares::pack_for_tests));

@@ -9,14 +9,20 @@ use std::process::Command;
 /// The services of Proxmox that start and stop guests.
 const PROXMOX_SERVICES: [&str; 2] = ["pve-guests", "pve-ha-lrm"];
 
-/// Writes the package into `dir`, with this level of compression.
-pub(crate) fn write(dir: &Path, program: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
+/// Writes the package of these sources into `dir`, with this level of compression.
+pub(crate) fn write(
+    dir: &Path,
+    sources: &Path,
+    program: &Path,
+    version: &str,
+    level: u8,
+) -> Result<PathBuf, String> {
     let architecture = super::architecture()?;
     let root = dir.join("debian");
-    tree::write(&root.join("usr"), program, "vendor-completions")?;
+    tree::write(&root.join("usr"), sources, program, "vendor-completions")?;
     // Empty: dpkg never touches what administrators put there.
     tree::make_dir(&root.join("etc/quoin"))?;
-    write_control(&root, "deploy/debian", version)?;
+    write_control(&root, &sources.join("deploy/debian"), version)?;
     build(&root, dir.join(format!("quoin_{version}_{architecture}.deb")), level)
 }
 
@@ -34,7 +40,7 @@ pub(crate) fn write_proxmox(dir: &Path, version: &str, level: u8) -> Result<Path
         let drop_in = root.join(format!("usr/lib/systemd/system/{service}.service.d/quoin.conf"));
         tree::copy(&sources.join("quoin.conf"), &drop_in, 0o644)?;
     }
-    write_control(&root, "deploy/proxmox/debian", version)?;
+    write_control(&root, &sources.join("debian"), version)?;
     build(&root, dir.join(format!("quoin-proxmox_{version}_all.deb")), level)
 }
 
@@ -46,9 +52,8 @@ fn build(root: &Path, file: PathBuf, level: u8) -> Result<PathBuf, String> {
     Ok(file)
 }
 
-fn write_control(root: &Path, sources: &str, version: &str) -> Result<(), String> {
+fn write_control(root: &Path, from: &Path, version: &str) -> Result<(), String> {
     let usage = workspace::output(Command::new("du").args(["--summarize", "--block-size=1024"]).arg(root))?;
-    let from = workspace::root().join(sources);
     let into = root.join("DEBIAN");
     for (name, mode) in [("postinst", 0o755), ("prerm", 0o755), ("postrm", 0o755), ("triggers", 0o644)] {
         if from.join(name).exists() {

@@ -12,6 +12,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// Thorough compression takes half a minute, which is wasted on the tests' packages.
+const QUICK_COMPRESSION: u8 = 1;
+
 /// How the program is built.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Build {
@@ -44,13 +47,12 @@ pub(crate) fn run(build: Build) -> Result<(), String> {
     let dir = workspace::target().join("package");
     workspace::empty_dir(&dir)?;
     let program = stripped(&built, &dir)?;
-    // Thorough compression takes half a minute, which is wasted on the tests' packages.
     let (version, level) = match build {
         Build::Release => (env!("CARGO_PKG_VERSION"), 6),
-        Build::Debug => (concat!(env!("CARGO_PKG_VERSION"), "+debug"), 1),
+        Build::Debug => (concat!(env!("CARGO_PKG_VERSION"), "+debug"), QUICK_COMPRESSION),
     };
     for package in [
-        debian::write(&dir, &program, version, level)?,
+        debian::write(&dir, &workspace::root(), &program, version, level)?,
         debian::write_proxmox(&dir, version, level)?,
         tarball(&dir, &program, version, level)?,
     ] {
@@ -58,6 +60,11 @@ pub(crate) fn run(build: Build) -> Result<(), String> {
         println!("{} ({} MiB)", package.display(), bytes.div_ceil(1 << 20));
     }
     Ok(())
+}
+
+/// Writes a release's Debian package into `dir`, from its own sources and program, for the tests that upgrade it.
+pub(crate) fn of_release(dir: &Path, sources: &Path, built: &Path, version: &str) -> Result<PathBuf, String> {
+    debian::write(dir, sources, &stripped(built, dir)?, version, QUICK_COMPRESSION)
 }
 
 /// What Debian and container images call this machine's architecture.
@@ -80,7 +87,7 @@ pub(crate) fn stripped(built: &Path, dir: &Path) -> Result<PathBuf, String> {
 /// The tarball: everything in one directory, which may be anywhere.
 fn tarball(dir: &Path, program: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
     let name = format!("quoin-{version}-{}-linux", std::env::consts::ARCH);
-    tree::write(&dir.join(&name), program, "site-functions")?;
+    tree::write(&dir.join(&name), &workspace::root(), program, "site-functions")?;
     let file = dir.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.arg(format!("--use-compress-program=gzip -{level}"));

@@ -20,9 +20,9 @@ const DOCUMENTS: [&str; 8] = [
 ];
 
 /// Writes the files below `prefix`, which is `/usr` on a system. Its zsh looks for completions in `share/zsh` and this
-/// directory.
-pub(crate) fn write(prefix: &Path, program: &Path, zsh: &str) -> Result<(), String> {
-    let (sources, share) = (workspace::root(), prefix.join("share"));
+/// directory. `sources` may be those of the last release, which lack what was added since.
+pub(crate) fn write(prefix: &Path, sources: &Path, program: &Path, zsh: &str) -> Result<(), String> {
+    let share = prefix.join("share");
     copy(program, &prefix.join("bin/quoin"), 0o755)?;
     copy(&sources.join("deploy/faults"), &prefix.join("bin"), 0o755)?;
     copy(&sources.join("deploy/pacemaker"), &prefix.join("lib/ocf/resource.d/quoin"), 0o755)?;
@@ -75,7 +75,7 @@ mod tests {
         let script = "#!/bin/sh\nif [ $1 = man-pages ]; then echo page >$2/quoin.1; else echo $2; fi\n";
         fs::write(&program, script).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        write(&dir.join("usr"), &program, "vendor-completions").unwrap();
+        write(&dir.join("usr"), &workspace::root(), &program, "vendor-completions").unwrap();
         let read = |path: &str| fs::read_to_string(dir.join("usr").join(path)).unwrap();
         assert_eq!((read("bin/quoin").as_str(), read("share/man/man1/quoin.1").as_str()), (script, "page\n"));
         assert_eq!(read("share/bash-completion/completions/quoin"), "bash\n");
