@@ -1,6 +1,7 @@
 //! The last release and this version in one cluster, while clients work.
 
 mod from_0_2;
+mod from_0_3;
 mod repository;
 
 use crate::PATIENCE;
@@ -138,7 +139,7 @@ fn open_and_be_seen(roles: &Roles, gateway: SocketAddr, volume: &str) -> Nbd {
 }
 
 /// Clones, resizes, rolls back and deletes an encrypted volume while this gateway has it attached.
-fn change_an_attached_volume(roles: &Roles, gateway: SocketAddr) {
+fn change_an_attached_volume(roles: &Roles, old: Version, gateway: SocketAddr) {
     roles.quoin(&["volume", "create", "used", "--size", "16MiB", "--encrypt", "tenant"]).ok();
     let mut client = open_and_be_seen(roles, gateway, "used");
     client.write_fua(0, &[1; 4096]).unwrap();
@@ -153,6 +154,7 @@ fn change_an_attached_volume(roles: &Roles, gateway: SocketAddr) {
     // With a manager or a gateway of 0.3.0, the command may end before the gateway knows the new size.
     let mut grown = until("the gateway to know the new size", PATIENCE, || {
         let nbd = Nbd::open(gateway, "used").unwrap();
+        assert!(old == Version::V0_3 || nbd.size == 32 << 20, "the command has ended too early");
         if nbd.size == 32 << 20 { Ok(nbd) } else { Err(nbd.size.to_string()) }
     });
     grown.write_fua(24 << 20, &[3; 4096]).unwrap();
@@ -174,31 +176,43 @@ fn start_gateway_with_key(roles: &mut Roles) -> SocketAddr {
     roles.start_gateway_with("gateway-1", &setting)
 }
 
-#[test]
-fn a_secure_cluster_is_upgraded_under_load_with_the_managers_first() {
-    let mut roles = Roles::setup().managers(3).version(Version::Released).start();
+fn upgrade_a_secure_cluster(old: Version) {
+    let mut roles = Roles::setup().managers(3).version(old).start();
     upgrade_with_the_managers_first(&mut roles, use_what_the_release_knows);
     assert_eq!(roles.status()["security"], "secure");
 }
 
-#[test]
-fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
-    let mut roles = Roles::setup().version(Version::Released).start();
+fn work_with_managers_of(old: Version) {
+    let mut roles = Roles::setup().version(old).start();
     roles.version = Version::Current;
     let gateway = start_gateway_with_key(&mut roles);
     roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
     let load = Load::start(gateway, "db", PLAN);
     roles.quoin(&["snapshot", "create", "db", "first"]).ok();
-    upgrade_nodes_first(&mut roles, Version::Released, gateway, load);
-    change_an_attached_volume(&roles, gateway);
+    upgrade_nodes_first(&mut roles, old, gateway, load);
+    change_an_attached_volume(&roles, old, gateway);
+}
+
+fn work_with_members_of(old: Version) {
+    let mut roles = Roles::setup().version(old).start();
+    manager(&mut roles, 1, Version::Current);
+    roles.version = old;
+    let gateway = start_gateway_with_key(&mut roles);
+    roles.quoin(&["status", "--wait"]).ok();
+    change_an_attached_volume(&roles, old, gateway);
+}
+
+#[test]
+fn a_secure_cluster_is_upgraded_under_load_with_the_managers_first() {
+    upgrade_a_secure_cluster(Version::Released);
+}
+
+#[test]
+fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
+    work_with_managers_of(Version::Released);
 }
 
 #[test]
 fn managers_work_with_gateways_and_storage_nodes_of_the_last_release() {
-    let mut roles = Roles::setup().version(Version::Released).start();
-    manager(&mut roles, 1, Version::Current);
-    roles.version = Version::Released;
-    let gateway = start_gateway_with_key(&mut roles);
-    roles.quoin(&["status", "--wait"]).ok();
-    change_an_attached_volume(&roles, gateway);
+    work_with_members_of(Version::Released);
 }

@@ -103,7 +103,11 @@ fn image(fills: &[u8]) -> Vec<u8> {
 
 #[test]
 fn the_last_release_reads_what_this_version_has_backed_up_and_collects_none_of_it() {
-    let (old, new) = (Version::Released, Version::Current);
+    share_with(Version::Released);
+}
+
+pub(super) fn share_with(old: Version) {
+    let new = Version::Current;
     let shared = Shared::create();
     let (roles, gateway) = shared.start_site(new);
     ask(&roles, new, "volume create original --size 1MiB");

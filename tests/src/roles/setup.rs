@@ -9,6 +9,8 @@ use std::process::Command;
 pub enum Version {
     /// The last release without clones, encryption and identities.
     V0_2,
+    /// The last release without shared volumes, and with the format 6 of the managers' state.
+    V0_3,
     /// The last release.
     Released,
     /// The one under test.
@@ -20,7 +22,8 @@ impl Version {
     pub fn quoin(self, arguments: &[&str]) -> Command {
         match self {
             Self::V0_2 => released_quoin("b35ac35", arguments),
-            Self::Released => released_quoin("4ea71646", arguments),
+            Self::V0_3 => released_quoin("4ea71646", arguments),
+            Self::Released => released_quoin("81f4ca6e", arguments),
             Self::Current => quoin(arguments),
         }
     }
