@@ -5,7 +5,7 @@ use crate::command::{Background, Ran, binary, program, quoin, run};
 use crate::iscsi::Disk;
 use crate::nbd::{Nbd, NbdError};
 use crate::processes::{self, Signal};
-use crate::{Turn, http, until};
+use crate::{Turn, http, released, until};
 use serde_json::Value;
 use std::fs;
 use std::net::SocketAddr;
@@ -78,7 +78,7 @@ impl Dev {
     #[track_caller]
     pub fn start_with(archive: &str, options: &[&str]) -> Self {
         let dev = Self::prepare(binary(), Vec::new(), Some(Turn::take()));
-        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released").join(archive);
+        let archive = released::path(archive);
         run(program("tar", &["-xf"]).arg(archive).arg("-C").arg(dev.parent.path()), PATIENCE).ok();
         fs::rename(dev.beside("q"), dev.beside("dev")).expect("the archive holds q");
         dev.started(options)

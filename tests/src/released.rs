@@ -3,7 +3,12 @@
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// A file in that directory.
+pub fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released").join(name)
+}
 
 /// The lines of a list, without its comments.
 ///
@@ -11,7 +16,7 @@ use std::path::Path;
 /// If there is no such list.
 #[track_caller]
 pub fn lines(list: &str) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released").join(list);
+    let path = path(list);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(str::to_owned).collect()

@@ -4,6 +4,7 @@ mod content;
 mod v0_1;
 mod v0_2;
 mod v0_3;
+mod v0_4;
 
 use crate::PATIENCE;
 use content::{Content, Sums};

@@ -1,4 +1,4 @@
-//! The clusters that 0.3.0 wrote.
+//! The clusters that 0.3.0 wrote. Those of later releases have the same volumes, snapshots and backups.
 
 use super::content::{Content, Sums};
 use super::{assert_reads_back, by_id, exported, list};
@@ -8,22 +8,29 @@ use quoin_e2e::{Cluster, Dev, quoin, run};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+const RELEASE: &str = "4ea71646";
 /// A volume of each kind.
 const WRITTEN: [&str; 7] = ["vol1", "clone", "secret", "secret-clone", "rolled", "orphan", "restored"];
 
 #[test]
 fn every_fact_about_a_stopped_cluster_holds() {
-    has_its_facts("stopped");
+    has_its_facts(RELEASE, "stopped", &[], |_, _| ());
 }
 
 #[test]
 fn every_fact_about_a_killed_cluster_holds() {
-    has_its_facts("killed");
+    has_its_facts(RELEASE, "killed", &[], |_, _| ());
 }
 
-fn has_its_facts(state: &str) {
-    let (facts, recorded, mut sums) = (facts("4ea71646"), recorded_sums(state), Sums::default());
-    let mut dev = Dev::start_with(&format!("4ea71646/{state}.tar.zst"), &["--size", "256MiB"]);
+/// A later release may have more volumes to write to, and more to check before anything is changed.
+pub(super) fn has_its_facts(
+    release: &str,
+    state: &str,
+    more_volumes: &[&str],
+    check_more: impl FnOnce(&Dev, &mut Sums),
+) {
+    let (facts, recorded, mut sums) = (facts(release), recorded_sums(release, state), Sums::default());
+    let mut dev = Dev::start_with(&format!("{release}/{state}.tar.zst"), &["--size", "256MiB"]);
     assert_includes(&dev.json(&["backup", "list"])["backups"], &facts["backups"]);
     check_what_managers_know(&dev, &facts);
     for (export, sha256) in &recorded {
@@ -33,32 +40,35 @@ fn has_its_facts(state: &str) {
             sums.check(Content::of_export(&dev, export), sha256, export);
         }
     }
-    check_backups(&dev, &mut sums);
+    check_more(&dev, &mut sums);
+    check_backups(&dev, release, &mut sums);
 
-    let written = WRITTEN.map(|volume| {
+    let volumes = [&WRITTEN[..], more_volumes].concat();
+    let write = |volume: &&str| {
         let mut content = Content::of_export(&dev, volume);
         content.write(4096, &[5; 4096]);
         dev.try_nbd(volume).unwrap().write_fua(4096, &[5; 4096]).unwrap();
         content
-    });
+    };
+    let written: Vec<Content> = volumes.iter().map(write).collect();
     // This backup shares most of its data with those of the release.
     dev.quoin(&["backup", "create", "vol1", "third"]).ok();
     assert!(backup(&dev, "vol1@third") == written[0]);
 
     dev.interrupt().ok();
     dev.start_again(&[]);
-    for (volume, content) in WRITTEN.into_iter().zip(written) {
+    for (volume, content) in volumes.iter().zip(written) {
         assert!(Content::of_export(&dev, volume) == content, "{volume}");
     }
-    for (export, sha256) in recorded.iter().filter(|(export, _)| !WRITTEN.contains(&export.as_str())) {
+    for (export, sha256) in recorded.iter().filter(|(export, _)| !volumes.contains(&export.as_str())) {
         sums.check(Content::of_export(&dev, export), sha256, &format!("{export} after the restart"));
     }
     assert_is_secure(&dev, &facts);
 }
 
 /// The SHA-256 of each volume and snapshot in one of the archives.
-fn recorded_sums(state: &str) -> BTreeMap<String, String> {
-    let all = lines("4ea71646/sums.txt");
+pub(super) fn recorded_sums(release: &str, state: &str) -> BTreeMap<String, String> {
+    let all = lines(&format!("{release}/sums.txt"));
     let own = all.iter().filter_map(|line| line.strip_prefix(state)?.trim_start().split_once(' '));
     own.map(|(export, sha256)| (export.to_owned(), sha256.to_owned())).collect()
 }
@@ -84,8 +94,8 @@ fn assert_is_secure(dev: &Dev, facts: &Value) {
 }
 
 /// The backups were made before the cluster was first stopped, so they are the same in both archives.
-fn check_backups(dev: &Dev, sums: &mut Sums) {
-    let stopped = recorded_sums("stopped");
+fn check_backups(dev: &Dev, release: &str, sums: &mut Sums) {
+    let stopped = recorded_sums(release, "stopped");
     for (name, origin) in
         [("vol1@first", "vol1@first"), ("vol1@second", "vol1@second"), ("secret@now", "secret")]
     {
@@ -96,7 +106,7 @@ fn check_backups(dev: &Dev, sums: &mut Sums) {
 }
 
 /// Reads a backup from the repository.
-fn backup(dev: &Dev, name: &str) -> Content {
+pub(super) fn backup(dev: &Dev, name: &str) -> Content {
     let config = dev.dir().join("config/mover-1.toml").display().to_string();
     exported(dev, &["backup", "export", name, "--config", &config])
 }
