@@ -4,3 +4,4 @@ mod by_hand;
 mod check_config;
 mod drill;
 mod install;
+mod released;

@@ -12,6 +12,8 @@ pub(crate) mod join;
 pub(crate) mod leave;
 mod membership;
 mod record;
+#[cfg(test)]
+mod released;
 mod roles;
 mod service;
 mod settings;
