@@ -1,14 +1,20 @@
-# Every value of 0.2.0 with its default. Later charts must accept all of them.
+# Every value of 0.4.0, which has all those of earlier releases, with its default. Later charts must accept all of them,
+# and keep the defaults, except for the sidecars' tags.
 image:
   repository: localhost/quoin
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
+clusterName: ""
 dataDir: /var/lib/quoin
 kubeletDir: /var/lib/kubelet
 useControlPlane: auto
 hostNetwork: false
 ipv6: false
+priorityQuota: true
+identity:
+  enabled: true
+  caSecrets: [quoin-ca]
 log:
   filter: info
   format: text
@@ -42,6 +48,8 @@ gateway:
     requests: {cpu: 100m, memory: 256Mi}
 attach:
   deadTimeout: 1h
+  busyPoll: 400us
+  updateStrategy: RollingUpdate
   resources:
     requests: {cpu: 50m, memory: 64Mi}
 node:
@@ -66,17 +74,53 @@ storageClass:
   create: true
   default: false
   replicas: auto
+  minReplicas: auto
   durability: flush
   fsType: ext4
+  encrypt: ""
+shares: {}
+shareImage:
+  repository: ""
+  tag: ""
+encryption:
+  secret: ""
+backup:
+  movers: 2
+  repositories: {}
+  settings: {}
+  serviceAccountAnnotations: {}
+  priorityClassName: system-cluster-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+policies: {}
 snapshots:
   enabled: auto
+  createClasses: true
+  default: false
+  metadataSecret: ""
+  metadataAuthority: ""
+console:
+  enabled: false
+  ingress:
+    host: ""
+    path: /
+    className: ""
+    tlsSecret: ""
+    annotations: {}
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
 sidecars:
-  registry: registry.example.net/sig-storage
+  registry: registry.k8s.io/sig-storage
   tags:
     csi-attacher: v4.12.0
     csi-node-driver-registrar: v2.17.0
     csi-provisioner: v6.3.0
     csi-resizer: v2.2.1
+    csi-snapshot-metadata: v1.1.0
     csi-snapshotter: v8.6.0
   resources:
     requests: {cpu: 20m, memory: 32Mi}

@@ -22,7 +22,7 @@ pub(super) fn check(
     for container in containers(workload).filter(|container| text(&container["image"]).contains("/quoin:")) {
         let mut variables = variables(workload, container)?;
         check_machine(container, &variables)?;
-        // The pod's files are not here. Released versions would refuse the flag, but ignore the variable.
+        // The pod's files are not here. Versions before 0.4.0 would refuse the flag, but ignore the variable.
         variables.insert("QUOIN_SETTINGS_ONLY", "true".to_owned());
         if let Some(files) = variables.get_mut("QUOIN_CA") {
             *files = ca.display().to_string();

@@ -1,9 +1,9 @@
-//! Checks that the chart refuses mistakes in its values, and chooses a layout that fits the cluster.
+//! Checks that the chart refuses mistakes in its values, keeps their defaults, and chooses a layout that fits the cluster.
 
 use super::{OPTIONAL_APIS, VERSIONS, cases, chart, ensure, helm};
 use crate::tools::conda;
 use crate::workspace;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const MISTAKES: [&str; 28] = [
     "kubeletdir=/var/lib/k0s/kubelet",
@@ -44,10 +44,25 @@ pub(super) fn check(scratch: &Path) -> Result<(), String> {
         ensure(is_refused, &format!("values.schema.json accepts {mistake}"))?;
     }
     println!("{} mistakes in values are refused", MISTAKES.len());
+    check_released_defaults()?;
     check_group_snapshots()?;
     check_classes()?;
     check_min_replicas()?;
     check_layouts(&scratch.join("layouts"))
+}
+
+/// Naming the defaults of the last release changes nothing, except that the sidecars may have become newer.
+fn check_released_defaults() -> Result<(), String> {
+    let render = |values: PathBuf| {
+        workspace::output(helm("template", VERSIONS[0]).args([OPTIONAL_APIS, "--values"]).arg(values))
+    };
+    let (today, released) =
+        (render(chart().join("values.yaml"))?, render(cases().join("values-released.yaml"))?);
+    let differs = |(today, released): &(&str, &str)| today != released && !today.contains("/sig-storage/");
+    match today.lines().zip(released.lines()).find(differs) {
+        Some((today, released)) => Err(format!("a default has changed: `{released}` is now `{today}`")),
+        None => Ok(()),
+    }
 }
 
 /// With its feature gate but without the API, the sidecar takes no snapshots at all.
