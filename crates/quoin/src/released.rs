@@ -1,4 +1,4 @@
-//! Checks that the command line and the settings of released versions are still accepted.
+//! Checks that the command line and the settings of released versions are still accepted, and have the same defaults.
 
 use crate::cli::{Cli, Command, parse, program};
 use crate::command::{attach, csi};
@@ -8,7 +8,11 @@ use clap::FromArgMatches;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-const COMMAND_LINE: &str = include_str!("../../../tests/data/released/command-line.txt");
+const COMMAND_LINE: &str = concat!(
+    include_str!("../../../tests/data/released/command-line.txt"),
+    include_str!("../../../tests/data/released/command-line-since-0.4.txt")
+);
+const DEFAULTS: &str = include_str!("../../../tests/data/released/defaults.txt");
 const VARIABLES: &str = include_str!("../../../tests/data/released/variables.txt");
 const SETTINGS: &str = include_str!("../../../tests/data/released/settings.txt");
 
@@ -26,13 +30,43 @@ fn built() -> clap::Command {
     cli
 }
 
+/// The arguments of the command that these words call.
+fn arguments<'a>(cli: &'a clap::Command, words: &[&str]) -> impl Iterator<Item = &'a clap::Arg> + use<'a> {
+    words.iter().fold(cli, |command, word| command.find_subcommand(word).unwrap_or(command)).get_arguments()
+}
+
 /// Whether a command has an option that this variable sets.
 fn reads(cli: &clap::Command, words: &[&str], variable: &str) -> bool {
-    let mut command = cli;
-    for word in words {
-        command = command.find_subcommand(word).unwrap_or(command);
+    arguments(cli, words).any(|argument| argument.get_env() == Some(OsStr::new(variable)))
+}
+
+/// Clap does not know the defaults of settings, because a file comes before them. `options!` puts them into the help.
+fn default_of(argument: &clap::Arg) -> Option<String> {
+    let values: Vec<_> = argument.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
+    if !values.is_empty() {
+        return Some(values.join(","));
     }
-    command.get_arguments().any(|argument| argument.get_env() == Some(OsStr::new(variable)))
+    let help = argument.get_help()?.to_string();
+    Some(help.rsplit_once("[default: ")?.1.strip_suffix(']')?.to_owned())
+}
+
+#[test]
+fn the_defaults_of_released_versions_are_unchanged() {
+    let (cli, mut changed) = (built(), Vec::new());
+    for line in lines(DEFAULTS) {
+        let [command @ .., flag, value] = &line[..] else {
+            panic!("a flag and a value are needed: {line:?}")
+        };
+        let has_name = |argument: &&clap::Arg| {
+            let aliases = argument.get_all_aliases().unwrap_or_default();
+            argument.get_long().into_iter().chain(aliases).any(|name| Some(name) == flag.strip_prefix("--"))
+        };
+        let today = arguments(&cli, command).find(has_name).and_then(default_of);
+        if today.as_deref() != Some(value) {
+            changed.push(format!("{}, but now {today:?}", line.join(" ")));
+        }
+    }
+    assert!(changed.is_empty(), "{}", changed.join("\n"));
 }
 
 #[test]
@@ -144,5 +178,14 @@ fn the_settings_of_released_versions_are_accepted_as_key_flag_and_variable() {
 #[test]
 fn the_repositories_of_released_versions_are_accepted() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/released/repositories.toml");
-    assert_eq!(quoin_backup_shell::Settings::load(std::path::Path::new(path)).unwrap().len(), 3);
+    assert_eq!(quoin_backup_shell::Settings::load(std::path::Path::new(path)).unwrap().len(), 5);
+}
+
+#[test]
+fn the_file_of_a_released_console_is_accepted() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/released/console.toml");
+    let words =
+        ["quoin", "console", "--config", path, "--check-config", "--settings-only"].map(OsString::from);
+    let (cli, matches) = parse(&mut built(), &words).unwrap();
+    assert_eq!(crate::command::run(cli, &matches), Ok(()));
 }

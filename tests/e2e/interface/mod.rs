@@ -2,6 +2,7 @@
 //! text without colours.
 
 mod v0_3;
+mod v0_4;
 
 use crate::PATIENCE;
 use quoin_e2e::command::binary;
@@ -64,6 +65,7 @@ fn everything_that_released_versions_print_and_serve_is_there() {
     let mut json = Json::read("json.txt");
     check_commands(&dev, &mut json);
     let limited = v0_3::build_up(&dev, &mut json);
+    v0_4::build_up(&dev, &mut json);
     check_admin_ports(&dev);
     drop(limited);
     v0_3::wind_down(&dev, &mut json);

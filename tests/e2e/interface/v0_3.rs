@@ -141,7 +141,13 @@ fn check_values(dev: &Dev, json: &mut Json) {
 
 /// Repeats a command until it succeeds and has values at these JSON pointers, and checks that output.
 #[track_caller]
-fn check_until(dev: &Dev, json: &mut Json, command: &str, arguments: &str, pointers: &[&str]) -> Value {
+pub(super) fn check_until(
+    dev: &Dev,
+    json: &mut Json,
+    command: &str,
+    arguments: &str,
+    pointers: &[&str],
+) -> Value {
     let output = until(&format!("`{command}` to succeed with {pointers:?}"), PATIENCE, || {
         let ran = attempt(dev, &format!("{command} {arguments}"));
         let has = |pointer: &&str| ran.json().pointer(pointer).is_some_and(|value| !value.is_null());

@@ -4,5 +4,6 @@ mod changes;
 mod failover;
 mod health;
 mod large;
+mod released;
 mod service;
 mod support;
