@@ -54,6 +54,7 @@ mod placement;
 mod policies;
 mod postgres;
 mod proxmox;
+mod questions;
 mod real_image;
 mod rebuild;
 mod recoveries;

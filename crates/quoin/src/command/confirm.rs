@@ -1,20 +1,16 @@
 //! Asks the user before something that cannot be undone.
 
+use super::countdown::{self, LINE_BYTES_MAX};
 use crate::failure::Failure;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::time::Duration;
+
+const GOES_ON_AFTER: Duration = Duration::from_secs(30);
 
 /// Asks for confirmation on the terminal. `otherwise` says what has happened if the answer is no.
 pub(super) fn confirm(question: &str, otherwise: &str) -> Result<(), Failure> {
-    let mut stderr = io::stderr().lock();
-    let mut answer = String::new();
-    let shown = stderr.write_all(question.as_bytes()).and_then(|()| stderr.flush());
-    shown
-        .and_then(|()| io::stdin().lock().read_line(&mut answer))
-        .map_err(|error| Failure::io("ask for confirmation", &error))?;
-    match answer.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes skips the question")),
-    }
+    let answer = io::stderr().write_all(question.as_bytes()).and_then(|()| read_answer(io::stdin().lock()));
+    judge(&answer.map_err(|error| cannot_ask(&error))?, otherwise)
 }
 
 /// Shows what is about to happen, and asks. Without a terminal the answer is no, so scripts have to say `--yes`.
@@ -24,4 +20,72 @@ pub(super) fn insist(consequences: &str, question: &str) -> Result<(), Failure> 
         return Err(Failure::failed(message).hint("--yes confirms it"));
     }
     confirm(&format!("{consequences}{question} [y/N] "), "nothing was changed")
+}
+
+/// For commands that a release ran without a question. Their scripts may have a terminal that nobody watches, as with
+/// `ssh -t` or Ansible, so silence counts as yes. It needs [a keyboard](countdown::has_keyboard).
+pub(super) async fn confirm_or_go_on(warnings: &str, question: &str) -> Result<(), Failure> {
+    let seconds = GOES_ON_AFTER.as_secs();
+    let prompt =
+        format!("{warnings}Unless you press a key, this goes on after {seconds} s.\n{question} [y/N] ");
+    match countdown::read_line(&prompt, GOES_ON_AFTER).await.map_err(|error| cannot_ask(&error))? {
+        Some(answer) => judge(&answer, "nothing was changed"),
+        None => {
+            eprintln!("no key was pressed, so it goes on; --yes skips the wait");
+            Ok(())
+        }
+    }
+}
+
+fn cannot_ask(error: &io::Error) -> Failure {
+    Failure::io("ask for confirmation", error)
+}
+
+fn read_answer(mut input: impl BufRead) -> io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    input.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+    // The shell would run the rest of a long line as a command.
+    if line.len() == LINE_BYTES_MAX && !line.ends_with(b"\n") {
+        input.skip_until(b'\n')?;
+    }
+    Ok(line)
+}
+
+fn judge(answer: &[u8], otherwise: &str) -> Result<(), Failure> {
+    match is_yes(answer) {
+        true => Ok(()),
+        false => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes skips the question")),
+    }
+}
+
+/// Pasting may add a byte order mark, spaces of any kind, and the terminal's marks around the pasted text.
+fn is_yes(answer: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(answer).replace("\x1b[200~", "").replace("\x1b[201~", "");
+    let word = text.trim_matches(|one: char| one.is_whitespace() || matches!(one, '\u{feff}' | '\u{200b}'));
+    let is_whole = answer.len() < LINE_BYTES_MAX;
+    is_whole && ["y", "yes"].iter().any(|yes| word.eq_ignore_ascii_case(yes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_yes_counts_however_it_was_pasted() {
+        for yes in ["y", "YES\r\n", "\u{feff}\t Yes\u{a0}\u{200b}\n", "\x1b[200~yes\x1b[201~\n"] {
+            assert!(is_yes(yes.as_bytes()), "{yes:?}");
+        }
+        for no in ["", "\n", "n\n", "ye\n", "y es\n", "yes, but\n", "\x1b[Ay\n"] {
+            assert!(!is_yes(no.as_bytes()), "{no:?}");
+        }
+    }
+
+    #[test]
+    fn a_long_line_is_a_no_and_none_of_it_is_left_over() {
+        let text = format!("y{}no\nyes\n", " ".repeat(10 * LINE_BYTES_MAX));
+        let mut input = text.as_bytes();
+        let first = read_answer(&mut input).unwrap();
+        assert!(first.len() <= LINE_BYTES_MAX && !is_yes(&first));
+        assert_eq!(input, b"yes\n");
+    }
 }

@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod completions;
 mod confirm;
 pub(crate) mod console;
+mod countdown;
 pub(crate) mod csi;
 pub(crate) mod disk;
 pub(crate) mod drill;

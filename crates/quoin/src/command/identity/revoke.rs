@@ -1,7 +1,8 @@
 //! `quoin identity revoke`. It warns, but never refuses: shutting out a thief matters more than availability.
 
 use crate::client::{Client, Cluster};
-use crate::command::confirm::confirm;
+use crate::command::confirm::confirm_or_go_on;
+use crate::command::countdown::has_keyboard;
 use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
@@ -43,9 +44,9 @@ pub(super) async fn run(client: &Client, args: RevokeArgs) -> Result<Report, Fai
     };
     let warned: String = warnings.iter().flat_map(|warning| ["warning: ", warning.as_str(), "\n"]).collect();
     // A script that was started from a terminal, with its output in a file, must not wait at a question that nobody sees.
-    let asks = !warnings.is_empty() && !yes && io::stdin().is_terminal() && io::stderr().is_terminal();
+    let asks = !warnings.is_empty() && !yes && has_keyboard() && io::stderr().is_terminal();
     if asks {
-        confirm(&format!("{warned}Revoke {principal}? [y/N] "), "nothing was changed")?;
+        confirm_or_go_on(&warned, &format!("Revoke {principal}?")).await?;
     }
     let request = RevokeIdentityRequest { principal: principal.clone(), force };
     let is_secure =

@@ -2,7 +2,8 @@
 
 use super::{change, lookup};
 use crate::client::{Client, Cluster};
-use crate::command::confirm::confirm;
+use crate::command::confirm::confirm_or_go_on;
+use crate::command::countdown::has_keyboard;
 use crate::command::wait::NoWaitArgs;
 use crate::failure::Failure;
 use crate::view::{Report, json, words};
@@ -10,7 +11,6 @@ use clap::Args;
 use quoin_api::v1::SetReplicasRequest;
 use quoin_diagnosis::copies::risk_of;
 use quoin_types::limits::REPLICAS_MAX;
-use std::io::{self, IsTerminal};
 
 #[derive(Debug, Args)]
 pub(crate) struct SetCopiesArgs {
@@ -44,9 +44,9 @@ async fn warn(client: &Client, args: &SetCopiesArgs) -> Result<(), Failure> {
     if args.copies >= volume.replicas {
         return Ok(());
     }
-    if io::stdin().is_terminal() {
+    if has_keyboard() {
         let question = format!("Reduce {} from {} copies to {}?", volume.name, volume.replicas, args.copies);
-        return confirm(&format!("warning: {risk}\n{question} [y/N] "), "nothing was changed");
+        return confirm_or_go_on(&format!("warning: {risk}\n"), &question).await;
     }
     if !client.is_json() {
         eprintln!("warning: {risk}");
