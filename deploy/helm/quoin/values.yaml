@@ -221,6 +221,9 @@ snapshots:
   createClasses: true
   # Makes the VolumeSnapshotClass and the VolumeGroupSnapshotClass quoin the default for Quoin's volumes.
   default: false
+  # Deletes the snapshots of rollbacks and standbys a day after their claim, unless they are imported or have a hold.
+  # Otherwise the event LeftoverSnapshots reports them.
+  deleteLeftovers: false
   # Turns changed block tracking on: a TLS Secret for the name quoin-snapshot-metadata.NAMESPACE, and the certificate
   # of its authority, in PEM. The cluster needs the CRD of kubernetes-csi/external-snapshot-metadata.
   metadataSecret: ""

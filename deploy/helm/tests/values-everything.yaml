@@ -54,6 +54,7 @@ backup:
 snapshots:
   enabled: true
   default: true
+  deleteLeftovers: true
   metadataSecret: metadata-tls
   metadataAuthority: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 policies:

@@ -5,7 +5,7 @@ use crate::tools::conda;
 use crate::workspace;
 use std::path::{Path, PathBuf};
 
-const MISTAKES: [&str; 28] = [
+const MISTAKES: [&str; 29] = [
     "kubeletdir=/var/lib/k0s/kubelet",
     "dataDir=var/lib/quoin",
     "dataDir=/",
@@ -21,6 +21,7 @@ const MISTAKES: [&str; 28] = [
     "failover.after=6",
     "storageClass.durability=writethrough",
     "storageClass.encrypt=true",
+    "snapshots.deleteLeftovers=no",
     "monitoring.rules.enable=true",
     "console.enable=true",
     "console.ingress.host=https://quoin.example.net",
@@ -47,6 +48,7 @@ pub(super) fn check(scratch: &Path) -> Result<(), String> {
     check_released_defaults()?;
     check_group_snapshots()?;
     check_classes()?;
+    check_leftovers()?;
     check_min_replicas()?;
     check_layouts(&scratch.join("layouts"))
 }
@@ -95,6 +97,20 @@ fn check_classes() -> Result<(), String> {
             counts == expected,
             &format!("{value} gives {counts:?} classes for volumes, snapshots and groups"),
         )?;
+    }
+    Ok(())
+}
+
+/// The operator only deletes snapshots if it is told to, and never gets a flag that an older one would refuse.
+fn check_leftovers() -> Result<(), String> {
+    for (value, deletes) in
+        [("enabled=auto", false), ("deleteLeftovers=null", false), ("deleteLeftovers=true", true)]
+    {
+        let rendered =
+            workspace::output(helm("template", VERSIONS[0]).arg(format!("--set=snapshots.{value}")))?;
+        let fits = rendered.contains("QUOIN_DELETE_LEFTOVERS") == deletes
+            && !rendered.contains("--delete-leftovers");
+        ensure(fits, &format!("the operator does not follow snapshots.{value}"))?;
     }
     Ok(())
 }

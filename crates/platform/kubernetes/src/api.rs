@@ -32,6 +32,8 @@ const REQUESTS_AT_ONCE: usize = 16;
 pub(crate) const REPEAT_EVENT_AFTER: Duration = Duration::from_secs(50 * 60);
 /// An object gets only one event of a kind in a minute.
 pub(crate) const UPDATE_EVENT_AFTER: Duration = Duration::from_secs(60);
+/// A longer message of an event is cut short.
+pub(crate) const EVENT_CHARS_MAX: usize = 1000;
 /// The annotation of a claim that names the node which the scheduler has chosen for its pod.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
@@ -213,7 +215,7 @@ impl Kubernetes {
             involved_object: object,
             type_: Some(kind.to_owned()),
             reason: Some(reason.to_owned()),
-            message: Some(format!("{message:.1000}")),
+            message: Some(format!("{message:.EVENT_CHARS_MAX$}")),
             source: Some(EventSource { component: Some("quoin-operator".to_owned()), host: None }),
             first_timestamp: Some(Time(now)),
             last_timestamp: Some(Time(now)),

@@ -1,20 +1,24 @@
-//! Deletes the snapshots that rollbacks and standbys have left on the volumes of deleted claims. Kubernetes did not make
-//! them, so nobody else would, and they would keep a claim's data for good.
+//! Finds the snapshots that rollbacks and standbys have left on the volumes of deleted claims. Kubernetes did not make
+//! them, so it never deletes them, and they keep a claim's data. They are reported, or deleted if a setting asks for that.
 //!
-//! One that is imported as a VolumeSnapshot stays. Only the API server knows that, so the managers cannot do this. The
-//! others get some time, in which they can still be imported. A new operator starts counting again.
+//! One that is imported as a VolumeSnapshot does not count. Only the API server knows that, so the managers cannot do
+//! this. Before a deletion there is some time in which it can still be imported. A new operator starts counting again.
 
+use crate::api::{EVENT_CHARS_MAX, Reason};
 use crate::metrics::LEFTOVERS;
 use crate::{Error, Operator, Result};
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::ListParams;
 use quoin_api::v1::{Snapshot, Volume};
 use quoin_cluster::is_leftover;
-use quoin_csi::{DELETED_LABEL, SnapshotHandle, VolumeHandle};
+use quoin_csi::{DELETED_LABEL, DRIVER, SnapshotHandle, VolumeHandle};
 use quoin_types::SnapshotId;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// How many pauses between looks make up the time for which a leftover is kept.
 const PAUSES: u32 = 24;
+const FIRST_LOOK_AFTER: Duration = Duration::from_secs(5 * 60);
 const PAGE_CONTENTS: u32 = 200;
 
 struct Leftover {
@@ -25,18 +29,26 @@ struct Leftover {
     pauses: u32,
 }
 
+impl Leftover {
+    fn command(&self) -> String {
+        format!("`quoin snapshot delete {}@{}`", self.volume, self.name)
+    }
+}
+
 /// By their handles.
 type Leftovers = BTreeMap<String, Leftover>;
 
 /// Never returns.
 pub(crate) async fn run(operator: &Operator<'_>) {
     let mut known = Leftovers::new();
+    let pause = operator.duties.keep_leftovers_for / PAUSES;
+    // The managers of a new cluster start after the operator.
+    tokio::time::sleep(pause.min(FIRST_LOOK_AFTER)).await;
     loop {
-        // The pause comes first, because the managers of a new cluster start after the operator.
-        tokio::time::sleep(operator.duties.keep_leftovers_for / PAUSES).await;
         if let Err(error) = look(operator, &mut known).await {
-            operator.metrics.failed(LEFTOVERS, "clean up after deleted claims", &error);
+            operator.metrics.failed(LEFTOVERS, "look after the snapshots of deleted claims", &error);
         }
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -56,11 +68,49 @@ async fn look(operator: &Operator<'_>, known: &mut Leftovers) -> Result<()> {
     }
     spare_imported(operator, &mut found).await?;
     *known = found;
+    operator.metrics.leftovers.set(known.len() as i64);
+    if !operator.duties.delete_leftovers {
+        report(operator, known).await;
+        return Ok(());
+    }
     for Leftover { volume, name, .. } in known.values().filter(|one| one.pauses >= PAUSES) {
         operator.storage.delete_snapshot(volume, name).await?;
         tracing::info!("deleted snapshot {volume}@{name}: its claim is gone, and nobody has imported it");
     }
     Ok(())
+}
+
+/// Their claims and perhaps their namespaces are gone, so the event is about the driver.
+async fn report(operator: &Operator<'_>, all: &Leftovers) {
+    for new in all.values().filter(|one| one.pauses == 0) {
+        tracing::warn!(
+            "a deleted claim has left a snapshot, which keeps its data; {} deletes it",
+            new.command()
+        );
+    }
+    if !all.is_empty() {
+        let [kind, api_version, uid, name] =
+            ["CSIDriver", "storage.k8s.io/v1", DRIVER, DRIVER].map(|text| Some(text.to_owned()));
+        let driver = ObjectReference { kind, api_version, uid, name, ..Default::default() };
+        operator.kubernetes.event(driver, Reason::Warning("LeftoverSnapshots"), &summary(all)).await;
+    }
+}
+
+/// It has only whole commands, because one that was cut short could name another snapshot.
+fn summary(all: &Leftovers) -> String {
+    const MORE: &str = "; the operator's log has the others";
+    let count = if all.len() == 1 { "1 snapshot".to_owned() } else { format!("{} snapshots", all.len()) };
+    let mut text = format!(
+        "Deleted claims have left {count} from rollbacks or standbys. To free the space, set the chart's \
+         snapshots.deleteLeftovers, or run"
+    );
+    for command in all.values().map(Leftover::command) {
+        if text.len() + " ".len() + command.len() + MORE.len() > EVENT_CHARS_MAX {
+            return text + MORE;
+        }
+        text = format!("{text} {command}");
+    }
+    text
 }
 
 /// Without the label, it may have been a person who deleted the volume and chose to keep its snapshots. The recorded

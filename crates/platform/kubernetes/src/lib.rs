@@ -1,6 +1,6 @@
 //! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines,
 //! creates the local volumes on which the managers and storage nodes run, explains why pods are not scheduled, sets
-//! the chart's policies, does what the annotations of claims ask for, and cleans up after deleted claims. The managers'
+//! the chart's policies, does what the annotations of claims ask for, and finds what deleted claims leave. The managers'
 //! pods also use it, to keep their CAs in Secrets and to learn whose a service account token is.
 //!
 //! Any number of operators may run at once. An election would cost seconds just when the elected one has died, so
@@ -63,7 +63,9 @@ pub struct Duties {
     pub local_classes: BTreeMap<String, String>,
     /// The shortest pause between two rounds through all claims.
     pub check_claims_every: Duration,
-    /// How long the snapshots of rollbacks and standbys outlive their claim, unless they are imported.
+    /// Whether it deletes the snapshots that rollbacks and standbys leave after their claim. Otherwise it reports them.
+    pub delete_leftovers: bool,
+    /// How long it keeps them before it deletes them, unless they are imported.
     pub keep_leftovers_for: Duration,
     /// The policies that it sets when it starts.
     pub policies: Vec<Policy>,

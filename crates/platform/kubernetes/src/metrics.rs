@@ -24,6 +24,7 @@ pub(crate) struct Metrics {
     pub(crate) pods_deleted: Counter,
     pub(crate) local_volumes: Counter,
     pub(crate) claims_grown: Counter,
+    pub(crate) leftovers: Gauge,
     errors: Family<Label, Counter>,
 }
 
@@ -43,6 +44,11 @@ impl Metrics {
         );
         registry.register("quoin_local_volumes", "Local volumes created", metrics.local_volumes.clone());
         registry.register("quoin_claims_grown", "Requests of claims raised", metrics.claims_grown.clone());
+        registry.register(
+            "quoin_leftover_snapshots",
+            "Snapshots that rollbacks and standbys have left after their claims",
+            metrics.leftovers.clone(),
+        );
         registry.register(
             "quoin_operator_errors",
             "Steps that failed and are retried",

@@ -29,6 +29,8 @@ options! { OperatorOptions, OperatorSettings {
     local_classes: List<LocalClass> = "QUOIN_LOCAL_CLASSES", "LIST";
     /// How often claims are checked for policies, growth and health; less often if there are thousands
     check_claims_every: Period = "QUOIN_CHECK_CLAIMS_EVERY", "DURATION", default "10s";
+    /// Whether the snapshots of rollbacks and standbys are deleted a day after their claim, instead of reported: true or false
+    delete_leftovers: bool = "QUOIN_DELETE_LEFTOVERS", "BOOL", default "false";
     /// Policies to set at the start, in JSON: {"NAME": {"every": "1h", "keep": "last=24"}, …}
     policies: Policies = "QUOIN_POLICIES", "JSON";
     /// Where /healthz, /readyz and /metrics are served
@@ -89,6 +91,7 @@ impl Settings for OperatorSettings {
             failover_after: self.failover.get()?.then_some(after),
             local_classes,
             check_claims_every,
+            delete_leftovers: self.delete_leftovers.get()?,
             keep_leftovers_for: Duration::from_secs(24 * 60 * 60),
             policies: self.policies.optional()?.map(|policies| policies.0).unwrap_or_default(),
         };

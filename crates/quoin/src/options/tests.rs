@@ -245,6 +245,14 @@ fn the_operator_refuses_directories_that_cannot_hold_local_volumes() {
     }
 }
 
+#[test]
+fn the_operator_deletes_no_snapshots_unless_it_is_told_to() {
+    for (flags, deletes) in [(&[][..], false), (&["--delete-leftovers", "true"], true)] {
+        let config = load::<OperatorOptions>("managers = 'a:1'", flags).unwrap().resolve().unwrap().0;
+        assert_eq!(config.duties.delete_leftovers, deletes);
+    }
+}
+
 const MEMBER: &str = "name = 'n'\ndata_dir = '/d'\nmanagers = 'a:1'\n";
 
 #[test]

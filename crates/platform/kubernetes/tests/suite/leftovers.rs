@@ -3,7 +3,7 @@
 use crate::support::{World, handle};
 use quoin_api::v1::{Snapshot, Volume};
 use quoin_cluster::Labels;
-use quoin_csi::{ClaimRecord, DELETED_LABEL};
+use quoin_csi::{ClaimRecord, DELETED_LABEL, DRIVER};
 use serde_json::json;
 use std::time::Duration;
 
@@ -52,6 +52,37 @@ async fn deleted_after(world: &World, looks: u64) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn leftovers_are_only_reported_by_default() {
+    const STANDBY: &str = "standby-20270105-020000";
+    let mut held = retained(3, MARK, "Delete");
+    held.snapshots[0].holds.push("keep".to_owned());
+    let volumes =
+        vec![retained(1, MARK, "Delete"), retained(2, STANDBY, "Delete"), held, retained(4, MARK, "Delete")];
+    let world = world(volumes).await;
+    import(&world, "wanted", 4);
+    let script = async {
+        assert_eq!(deleted_after(&world, 2 * LOOKS_IN_A_DAY).await, [""; 0]);
+        assert_eq!(world.metric("quoin_leftover_snapshots"), 2);
+        let event = world.event(DRIVER, "LeftoverSnapshots").unwrap();
+        for command in [format!("delete pvc~1@{MARK}`"), format!("delete pvc~2@{STANDBY}`")] {
+            assert!(event.contains(&format!("`quoin snapshot {command}")), "{event}");
+        }
+        world.managers.retained.borrow_mut().clear();
+        world.until("none to be left", || world.metric("quoin_leftover_snapshots") == 0).await;
+    };
+    world.operating(script).await;
+}
+
+#[tokio::test]
+async fn an_event_about_many_leftovers_cuts_no_command_short() {
+    let long = |id| Volume { name: format!("{}~{id}", "v".repeat(63)), ..retained(id, MARK, "Delete") };
+    let world = world((1..=50).map(long).collect()).await;
+    world.operating(world.until_event(DRIVER, "LeftoverSnapshots")).await;
+    let event = world.event(DRIVER, "LeftoverSnapshots").unwrap();
+    assert!(event.contains("50 snapshots") && event.ends_with("log has the others\""), "{event}");
+}
+
+#[tokio::test]
 async fn a_leftover_goes_after_a_day_in_which_nobody_has_wanted_it() {
     let mut held = retained(3, MARK, "Delete");
     held.snapshots[0].holds.push("keep".to_owned());
@@ -60,7 +91,7 @@ async fn a_leftover_goes_after_a_day_in_which_nobody_has_wanted_it() {
     let mut deleted_by_hand = retained(5, MARK, "Delete");
     deleted_by_hand.labels.remove(DELETED_LABEL);
     let restored = Volume { labels: deleted_by_kubernetes.labels.clone(), ..retained(6, MARK, "Delete") };
-    let world = world(vec![
+    let mut world = world(vec![
         deleted_by_kubernetes,
         retained(2, MARK, "Delete"),
         held,
@@ -70,6 +101,7 @@ async fn a_leftover_goes_after_a_day_in_which_nobody_has_wanted_it() {
         Volume { retained: false, ..retained(7, MARK, "Delete") },
     ])
     .await;
+    world.delete_leftovers = true;
     for id in 100..300 {
         import(&world, &format!("first-page-{id}"), id);
     }
@@ -83,11 +115,13 @@ async fn a_leftover_goes_after_a_day_in_which_nobody_has_wanted_it() {
         assert_eq!(deleted_after(&world, LOOKS_IN_A_DAY).await, both);
     };
     world.operating(script).await;
+    assert_eq!(world.event(DRIVER, "LeftoverSnapshots"), None);
 }
 
 #[tokio::test]
 async fn a_leftover_stays_while_imports_cannot_be_listed_but_not_where_there_can_be_none() {
-    let world = world(vec![retained(1, MARK, "Delete")]).await;
+    let mut world = world(vec![retained(1, MARK, "Delete")]).await;
+    world.delete_leftovers = true;
     world.api.lock().forbidden = Some("GET volumesnapshotcontents");
     world.api.lock().undefined = Some("volumesnapshotcontents");
     let script = async {

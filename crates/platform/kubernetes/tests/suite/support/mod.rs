@@ -28,6 +28,7 @@ pub(crate) struct World {
     pub(crate) kubernetes: Kubernetes,
     pub(crate) managers: Managers,
     pub(crate) check_claims_every: Duration,
+    pub(crate) delete_leftovers: bool,
     pub(crate) keep_leftovers_for: Duration,
     /// The policies that the chart declares.
     pub(crate) policies: Vec<Policy>,
@@ -58,6 +59,7 @@ impl World {
             kubernetes,
             managers,
             check_claims_every,
+            delete_leftovers: false,
             keep_leftovers_for: Duration::from_secs(24 * 3600),
             policies: Vec::new(),
             readyz,
@@ -78,6 +80,7 @@ impl World {
             failover_after: Some(Duration::from_millis(AFTER_MS)),
             local_classes: [("own".to_owned(), "/var/lib/quoin/storage".to_owned())].into(),
             check_claims_every: self.check_claims_every,
+            delete_leftovers: self.delete_leftovers,
             keep_leftovers_for: self.keep_leftovers_for,
             policies: self.policies.clone(),
         };
