@@ -3,7 +3,7 @@
 mod actions;
 mod guards;
 mod screens;
-mod shared;
+pub(crate) mod shared;
 
 use quoin_e2e::{Browser, Cluster, Dev};
 

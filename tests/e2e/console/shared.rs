@@ -9,7 +9,7 @@ use quoin_e2e::{Background, Browser, Cluster, Roles, program, quoin, until};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
-fn start(roles: &Roles, listen: SocketAddr, url: &str, more: &[&Path]) -> Background {
+pub(crate) fn start(roles: &Roles, listen: SocketAddr, url: &str, more: &[&Path]) -> Background {
     let mut console =
         quoin(&["console", "--manager", &roles.managers, "--listen", &listen.to_string(), "--url", url]);
     console
@@ -31,7 +31,7 @@ fn person(roles: &Roles, role: &str, name: &str) -> PathBuf {
     identity
 }
 
-fn link(roles: &Roles, identity: &Path, url: &str) -> String {
+pub(crate) fn link(roles: &Roles, identity: &Path, url: &str) -> String {
     command_as(roles, identity, &format!("console login --url {url} --output json")).ok().json()["link"]
         .as_str()
         .unwrap()

@@ -4,6 +4,7 @@ mod disasters;
 mod frames;
 mod joining;
 mod methods;
+mod returning;
 mod visitors;
 mod work;
 

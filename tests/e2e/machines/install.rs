@@ -131,6 +131,30 @@ fn two_servers_and_a_witness_outlive_a_server() {
     assert_refused(one, "quoin volume create other --size 8MiB", "--witness");
 }
 
+#[test]
+fn a_forgotten_gateway_comes_back_with_the_command_in_the_status() {
+    let machines = Machines::start(2);
+    let [one, two] = machines.all() else { unreachable!() };
+    join(two, &token_of(one, "init"));
+    add_disk(one);
+    one.sh("quoin volume create db --size 8MiB --copies 1").ok();
+    two.sh(&format!("seq 2000000 | head -c 8M >data; nbdcopy --flush data {VOLUME}")).ok();
+    // The machine that has run `quoin init` comes back in the same way as the one that has joined.
+    for (machine, name) in [(two, "host-2"), (one, "host-1")] {
+        machine.sh("systemctl stop 'quoin-gateway*'").ok();
+        one.until(&format!("quoin gateway forget {name} --yes"));
+        machine.sh("systemctl start quoin-gateway").ok();
+        one.until(&format!("quoin status | grep -i 'gateway {name} is running, but was revoked'"));
+        let status = json_of(one, "status");
+        let mut commands = status["findings"].as_array().unwrap().iter().map(|finding| &finding["command"]);
+        let command = commands.find_map(|command| command.as_str().filter(|line| line.contains("token")));
+        join(machine, &one.sh(command.unwrap()).ok().stdout);
+        machine.until(&format!("nbdcopy {VOLUME} copy"));
+        machine.sh("seq 2000000 | head -c 8M | cmp - copy").ok();
+        assert!(!one.sh("quoin status").stdout.contains("revoked"));
+    }
+}
+
 /// The managers may be electing a leader.
 fn token_of_name(admin: &Machine, name: &str) -> String {
     admin.until(&format!("quoin token create --machine --name {name} --managers 1")).stdout

@@ -7,7 +7,7 @@ use quoin_identity::{Origin, Security, Unvouched, Voucher};
 use quoin_rpc::connections::Visitor;
 use quoin_rpc::{DELEGATION, Refusal, headers};
 use quoin_service::refusals;
-use quoin_types::identity::{Certified, Role};
+use quoin_types::identity::{Certified, Principal, Role};
 use std::fmt;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
@@ -37,6 +37,12 @@ impl Asker {
     /// Who has made a call that was [admitted](admit).
     pub(crate) fn of<Q>(request: &Request<Q>) -> &Self {
         request.extensions().get().expect("every call has been admitted")
+    }
+
+    /// Somebody whose certificate was revoked. Every revocation covers the serial number 0.
+    pub(crate) fn revoked(principal: Principal, visitor: &Visitor) -> Self {
+        let caller = Caller::Known(Certified { principal, serial: 0, public_key: Vec::new() });
+        Self { caller, address: visitor.address.to_string() }
     }
 
     /// Whether a call's claim counts that this manager's history is abandoned.

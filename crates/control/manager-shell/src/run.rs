@@ -6,6 +6,7 @@ use crate::directory::Directory;
 use crate::driver::{Driver, Handle};
 use crate::figures::Figures;
 use crate::history::WithHistory;
+use crate::revoked::NoticingRevoked;
 use crate::route::Api;
 use crate::services::Services;
 use crate::signer::Signer;
@@ -241,7 +242,7 @@ async fn serve_grpc(listener: TcpListener, api: &Arc<Api>) -> Result<(), tonic::
         .http2_keepalive_interval(Some(CLIENT_GONE_AFTER))
         .http2_keepalive_timeout(Some(CLIENT_GONE_AFTER))
         .serve_with_incoming_shutdown(
-            Guarded(routes.prepare(), admit),
+            NoticingRevoked::new(Guarded(routes.prepare(), admit), api),
             incoming,
             api.ended.clone().cancelled_owned(),
         )

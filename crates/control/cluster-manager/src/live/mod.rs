@@ -106,6 +106,8 @@ pub(crate) struct Live {
     refused_nodes: Refusals,
     refused_gateways: Refusals,
     refused_joins: Refusals,
+    /// When each revoked gateway last tried to report. It has no more entries than the state has revocations.
+    revoked_gateways: BTreeMap<GatewayId, ClusterTime>,
     clocks: Clocks,
     /// Processes that asked for a name that they did not have.
     newcomers: BTreeMap<InstanceId, Newcomer>,
@@ -189,6 +191,7 @@ impl Live {
         self.movers.retain(|_, report| now.since(report.at) < movers::MOVER_SHOWN);
         self.space.retain(|node, _| state.nodes().contains_key(node));
         self.key_orders.retain(|_, order| now < order.until);
+        self.tidy_revoked_gateways(state);
         self.inquiries.tidy(now);
         self.clocks.tidy(now, patience);
         state.nodes().values().for_each(|node| self.expect_report(node));

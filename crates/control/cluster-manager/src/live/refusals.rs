@@ -2,12 +2,15 @@
 
 use super::Live;
 use quoin_cluster::{ClusterTime, Node, State};
-use quoin_types::NodeId;
+use quoin_types::identity::{Principal, Role};
+use quoin_types::{GatewayId, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long the refusal of an unknown node or gateway is shown.
 const REFUSAL_SHOWN: Duration = Duration::from_secs(600);
+/// How long a revoked gateway counts as running after it has tried to report.
+const REVOKED_SHOWN: Duration = Duration::from_secs(60);
 /// Anybody may ask for any name, so the list is kept short.
 const REFUSALS_MAX: usize = 1024;
 
@@ -53,6 +56,25 @@ impl Live {
             .iter()
             .filter(move |(_, refused)| self.now().since(refused.at) <= REFUSAL_SHOWN);
         recent.map(|(who, refused)| (who.as_str(), refused.why.as_str()))
+    }
+
+    /// Notes a gateway that is revoked. The former certificate of one that has joined again does not count.
+    pub(crate) fn heartbeat_denied(&mut self, caller: &Principal, state: &State) {
+        if caller.role == Role::Gateway && state.security().is_revoked(caller) {
+            self.revoked_gateways.insert(GatewayId(caller.name.clone()), self.now());
+        }
+    }
+
+    /// The gateways that have recently tried to report while they were revoked.
+    pub(crate) fn revoked_gateways(&self) -> impl Iterator<Item = &GatewayId> {
+        self.revoked_gateways.keys()
+    }
+
+    pub(super) fn tidy_revoked_gateways(&mut self, state: &State) {
+        let now = self.now();
+        self.revoked_gateways.retain(|id, at| {
+            now.since(*at) <= REVOKED_SHOWN && state.security().is_revoked(&Principal::new(Role::Gateway, id))
+        });
     }
 
     /// Why a node's registration was refused, unless the node has reported since.

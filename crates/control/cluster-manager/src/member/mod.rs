@@ -223,6 +223,11 @@ impl Member {
             return self.request_without_leading(ticket, &call.request, now);
         }
         let denied = call.caller.may_ask(&call.request, &self.shared.state()).err();
+        if denied.is_some()
+            && let (Request::GatewayHeartbeat(_), Some(caller)) = (&call.request, call.caller.principal())
+        {
+            self.shared.leader(now).live.heartbeat_denied(caller, &self.shared.state());
+        }
         if let Some(refused) = denied.or_else(|| self.room_refusal(&call, now)) {
             return self.answer(ticket, Answer::Refused(refused));
         }

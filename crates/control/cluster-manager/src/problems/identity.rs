@@ -9,6 +9,7 @@ use crate::view::View;
 use crate::view::members::ShutOut;
 use quoin_cluster::Node;
 use quoin_cluster::planner::repair::Outlook;
+use quoin_types::GatewayId;
 use quoin_types::identity::{Principal, Role};
 use quoin_types::units::duration::human;
 use std::collections::BTreeSet;
@@ -35,22 +36,28 @@ pub(super) fn of_node(view: &View<'_>, node: &Node, why: ShutOut) -> Problem {
     (rank, Remark::from_hint(&copies.prefixed(&cause).text))
 }
 
-/// The gateways that are shut out, and have volumes or have not said that they stop.
+/// The gateways that are shut out, and have volumes, have not said that they stop, or try to come back.
 fn gateways(view: &View<'_>) -> Vec<Finding> {
     let heard = view.live.gateways().iter().filter(|(_, report)| !report.left).map(|(id, _)| id);
     let all: BTreeSet<_> = view.state.gateways().into_iter().chain(heard).collect();
-    let found = all.into_iter().filter_map(|id| {
+    let found = all.iter().copied().filter_map(|id| {
         let is_silent = view.live.gateway_presence(id) == Presence::Unreachable;
         let why = view.shut_out(&Principal::new(Role::Gateway, id), is_silent)?;
-        let explained = match view.state.security().machines().get(&id.0) {
-            Some(machine) => why.explain_for_machine(machine),
-            None => why.explain(Role::Gateway, &id.0),
-        };
-        let text = format!("gateway {id} {explained}; otherwise, ");
+        let text =
+            format!("gateway {id} {}; {}; otherwise, ", why.reason(), view.way_back_of_gateway(id).text);
         let remark = Remark::suggest(&text, &format!("quoin gateway forget {id}"), " frees its volumes");
         Some(Subject::Gateway(id.clone()).has((Rank::Endangered, remark)))
     });
-    found.collect()
+    let others = view.live.revoked_gateways().filter(|id| !all.contains(id));
+    found.chain(others.filter_map(|id| returned_gateway(view, id))).collect()
+}
+
+/// Nothing depends on it, and it may be stolen, so it must not make the cluster unhealthy.
+fn returned_gateway(view: &View<'_>, id: &GatewayId) -> Option<Finding> {
+    view.state.security().is_revoked(&Principal::new(Role::Gateway, id)).then(|| {
+        let what = format!("gateway {id} is running, but was revoked; ");
+        Subject::Gateway(id.clone()).has((Rank::Notable, view.way_back_of_gateway(id).prefixed(&what)))
+    })
 }
 
 /// The movers that are revoked. Their silence proves nothing, because old pods drop out of the list of members.

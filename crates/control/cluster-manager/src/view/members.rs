@@ -4,6 +4,7 @@ use super::View;
 use super::harm::Harm;
 use crate::excluded::first_few;
 use crate::live::Presence;
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::majority::halves;
 use quoin_cluster::{Node, Volume};
@@ -33,20 +34,27 @@ impl ShutOut {
 
     /// The same, with the way back in.
     pub(crate) fn explain(self, role: Role, name: &str) -> String {
-        let command = format!("quoin token create --role {role} --name {name}");
-        format!("{}; {WAY_BACK}, save a token from `{command}` in its `join` file", self.reason())
-    }
-
-    /// Likewise for the gateway that stands for a machine. A gateway's token would not restore the machine's rights.
-    pub(crate) fn explain_for_machine(self, machine: &v1::JoinedMachine) -> String {
-        let roles = machine.roles.join(",");
-        let manager = if machine.manager > 0 { " --managers 1" } else { "" };
-        let command = format!("quoin token create --machine --name {} --role {roles}{manager}", machine.name);
-        format!("{}; {WAY_BACK}, give a token from `{command}` to `quoin join` there", self.reason())
+        format!("{}; {}", self.reason(), way_back(role, name).text)
     }
 }
 
+fn way_back(role: Role, name: &str) -> Remark {
+    let command = format!("quoin token create --role {role} --name {name}");
+    Remark::suggest(&format!("{WAY_BACK}, save a token from "), &command, " in its `join` file")
+}
+
 impl View<'_> {
+    /// How a gateway gets back in. If it stands for a machine, a gateway's token would not restore the machine's rights.
+    pub(crate) fn way_back_of_gateway(&self, id: &GatewayId) -> Remark {
+        let Some(machine) = self.state.security().machines().get(&id.0) else {
+            return way_back(Role::Gateway, &id.0);
+        };
+        let roles = machine.roles.join(",");
+        let manager = if machine.manager > 0 { " --managers 1" } else { "" };
+        let command = format!("quoin token create --machine --name {id} --role {roles}{manager}");
+        Remark::suggest(&format!("{WAY_BACK}, give a token from "), &command, " to `quoin join` there")
+    }
+
     /// Why a process cannot take part, if that is because of its identity. One that reports may be using plain text in an
     /// open cluster, or a certificate that older managers have not recorded.
     pub(crate) fn shut_out(&self, principal: &Principal, is_silent: bool) -> Option<ShutOut> {

@@ -131,6 +131,47 @@ fn a_forgotten_gateway_is_revoked_unless_it_is_to_come_back() {
 }
 
 #[test]
+fn a_forgotten_gateway_is_named_for_as_long_as_it_tries_to_come_back() {
+    const NAMED: &str = "gateway gateway-1 is running, but was revoked";
+    let mut fleet = with_authority();
+    let forget = |fleet: &mut Fleet| {
+        fleet.run(10 * SECOND);
+        fleet
+            .call(v1::ForgetGatewayRequest { name: "gateway-1".to_owned(), keep_certificate: false })
+            .unwrap();
+    };
+    let report = |fleet: &mut Fleet| {
+        let refused = fleet.call_as(&known("gateway/gateway-1"), v1::GatewayHeartbeatRequest::default());
+        assert_eq!(refused.unwrap_err().code, "revoked");
+    };
+    fleet.gateways[0].life = Life::Dead;
+    forget(&mut fleet);
+    // A command on its machine may use its identity, as `quoin leave` does.
+    look(&mut fleet, "gateway/gateway-1").unwrap_err();
+    assert_never_says(&fleet, "was revoked;");
+
+    report(&mut fleet);
+    assert_says(&fleet, NAMED);
+    let cause = fleet.status(true).causes.into_iter().find(|cause| cause.text == NAMED).unwrap();
+    assert_eq!(cause.command, "quoin token create --role gateway --name gateway-1");
+    assert!(is_healthy(&fleet), "whoever has stolen it must not hold up maintenance");
+    fleet.run(2 * MINUTE);
+    assert_never_says(&fleet, NAMED);
+
+    change_leader(&mut fleet);
+    report(&mut fleet);
+    assert_says(&fleet, NAMED);
+    let join = v1::JoinRequest { public_key: vec![5; PUBLIC_KEY_BYTES], ..Default::default() };
+    fleet.call_as(&Caller::Vouched("gateway/gateway-1".parse().unwrap()), join).unwrap();
+    assert_never_says(&fleet, NAMED);
+    // Neither its former certificate nor its earlier return counts against it.
+    report(&mut fleet);
+    assert_never_says(&fleet, NAMED);
+    forget(&mut fleet);
+    assert_never_says(&fleet, NAMED);
+}
+
+#[test]
 fn revoked_nodes_are_warned_of_and_their_disks_are_not_given_up() {
     let mut fleet = with_authority();
     assert_eq!(warnings(&mut fleet, "read-only/bob"), "");
