@@ -123,9 +123,9 @@ fn a_cluster_runs_from_the_debian_package_which_keeps_configuration_and_data() {
     }
 }
 
-/// The oldest C library that the packages promise to run with.
+/// Otherwise an older system would install a program that cannot start there.
 #[test]
-fn the_program_needs_no_newer_c_library_than_promised() {
+fn the_debian_package_asks_for_the_c_library_that_its_program_needs() {
     let dir = tempfile::tempdir().unwrap();
     run(program("dpkg-deb", &["-x"]).arg(package(".deb")).arg(dir.path()), PATIENCE).ok();
     let mut objdump = Command::new("objdump");
@@ -133,5 +133,13 @@ fn the_program_needs_no_newer_c_library_than_promised() {
     let versions = symbols.split("GLIBC_2.").skip(1).map(|rest| {
         rest.split(|byte: char| !byte.is_ascii_digit()).next().and_then(|minor| minor.parse::<u32>().ok())
     });
-    assert_eq!(versions.max().unwrap(), Some(28));
+    let minor = versions.max().flatten().expect("a version of glibc");
+    let depends =
+        run(program("dpkg-deb", &["--field"]).arg(package(".deb")).arg("Depends"), PATIENCE).ok().stdout;
+    let declared =
+        depends.split_once("libc6 (>= 2.").and_then(|(_, rest)| rest.split(')').next()?.parse().ok());
+    assert!(
+        declared >= Some(minor),
+        "the program needs glibc 2.{minor}, but the package depends on {depends}"
+    );
 }

@@ -1,6 +1,5 @@
 //! Finds the workspace, reads and writes files, and runs cargo and other programs in it.
 
-use crate::tools::linker;
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -84,7 +83,6 @@ pub(crate) fn with_clippy(command: &mut Command) -> &mut Command {
     command
         .env("RUSTC_WORKSPACE_WRAPPER", root().join("xtask/scripts/compile.sh"))
         .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__")
-        .env("XTASK_LINKER", linker::path())
         // The programs must be where `built` looks for them.
         .env_remove("CARGO_BUILD_TARGET")
 }

@@ -79,12 +79,10 @@ pub(crate) fn deny() -> Result<(), String> {
 /// Builds everything that the other steps run, and the benchmarks, and fetches the tools meanwhile. A warning fails the
 /// build.
 fn prepare() -> Outcome {
-    check("linker", tools::linker::provide).and_then(|| {
-        thread::scope(|scope| {
-            let tools = scope.spawn(tools::for_full_run);
-            let mut build = workspace::full_build(&["test", "--all-targets", "--no-run"]);
-            check("build and clippy", || workspace::run(&mut build)).and(check("tools", || join(tools)))
-        })
+    thread::scope(|scope| {
+        let tools = scope.spawn(tools::for_full_run);
+        let mut build = workspace::full_build(&["test", "--all-targets", "--no-run"]);
+        check("build and clippy", || workspace::run(&mut build)).and(check("tools", || join(tools)))
     })
 }
 

@@ -1,7 +1,6 @@
 //! The Debian packages, from the control files in `deploy/debian` and `deploy/proxmox/debian`.
 
-use super::tree;
-use crate::tools::linker;
+use super::{glibc, tree};
 use crate::workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,7 +21,11 @@ pub(crate) fn write(
     tree::write(&root.join("usr"), sources, program, "vendor-completions")?;
     // Empty: dpkg never touches what administrators put there.
     tree::make_dir(&root.join("etc/quoin"))?;
-    write_control(&root, &sources.join("deploy/debian"), version)?;
+    write_control(
+        &root,
+        &sources.join("deploy/debian"),
+        &[("@VERSION@", version), ("@GLIBC@", &glibc::needed_by(program)?)],
+    )?;
     build(&root, dir.join(format!("quoin_{version}_{architecture}.deb")), level)
 }
 
@@ -40,19 +43,25 @@ pub(crate) fn write_proxmox(dir: &Path, version: &str, level: u8) -> Result<Path
         let drop_in = root.join(format!("usr/lib/systemd/system/{service}.service.d/quoin.conf"));
         tree::copy(&sources.join("quoin.conf"), &drop_in, 0o644)?;
     }
-    write_control(&root, &sources.join("debian"), version)?;
+    write_control(&root, &sources.join("debian"), &[("@VERSION@", version)])?;
     build(&root, dir.join(format!("quoin-proxmox_{version}_all.deb")), level)
 }
 
 fn build(root: &Path, file: PathBuf, level: u8) -> Result<PathBuf, String> {
     let mut dpkg = Command::new("dpkg-deb");
+    // Ubuntu's default is zstd, which Debian's dpkg reads only since Debian 12.
     workspace::output(
-        dpkg.arg(format!("-z{level}")).args(["--root-owner-group", "--build"]).arg(root).arg(&file),
+        dpkg.arg("-Zxz")
+            .arg(format!("-z{level}"))
+            .args(["--root-owner-group", "--build"])
+            .arg(root)
+            .arg(&file),
     )?;
     Ok(file)
 }
 
-fn write_control(root: &Path, from: &Path, version: &str) -> Result<(), String> {
+/// `values` replace the placeholders that differ between packages.
+fn write_control(root: &Path, from: &Path, values: &[(&str, &str)]) -> Result<(), String> {
     let usage = workspace::output(Command::new("du").args(["--summarize", "--block-size=1024"]).arg(root))?;
     let into = root.join("DEBIAN");
     for (name, mode) in [("postinst", 0o755), ("prerm", 0o755), ("postrm", 0o755), ("triggers", 0o644)] {
@@ -61,9 +70,8 @@ fn write_control(root: &Path, from: &Path, version: &str) -> Result<(), String> 
         }
     }
     let control = workspace::read(&from.join("control"))?
-        .replace("@VERSION@", version)
         .replace("@ARCHITECTURE@", super::architecture()?)
-        .replace("@KIBIBYTES@", usage.split_whitespace().next().unwrap_or_default())
-        .replace("@GLIBC@", linker::GLIBC);
+        .replace("@KIBIBYTES@", usage.split_whitespace().next().unwrap_or_default());
+    let control = values.iter().fold(control, |text, (placeholder, value)| text.replace(placeholder, value));
     workspace::write(&into.join("control"), control)
 }

@@ -1,12 +1,14 @@
 //! `cargo xtask package`: builds a Debian package, a tarball for other systems, and the plugin for Proxmox VE.
 //!
-//! The first two have the same program, which runs with any C library since [`linker::GLIBC`]. The end-to-end tests run packages
-//! of their own, whose program comes from the build of the other tests and has assertions.
+//! The first two have the same program, which runs with any C library since [`glibc::PROMISED`]. The end-to-end tests
+//! run packages of their own, whose program comes from the build of the other tests. It has assertions, and may need a
+//! C library as new as this machine's.
 
 mod debian;
+mod glibc;
 mod tree;
 
-use crate::tools::linker;
+use crate::tools::zig;
 use crate::workspace;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,14 +26,12 @@ pub(crate) enum Build {
     Debug,
 }
 
-/// Builds the program for other machines than this one, and returns its path.
+/// Builds the program, and returns its path.
 pub(crate) fn program(build: Build) -> Result<PathBuf, String> {
-    linker::provide()?;
     match build {
         Build::Release => {
-            let mut cargo = workspace::cargo(&["rustc", "--release", "--package", "quoin", "--bin", "quoin"]);
-            workspace::run(cargo.args(["--", "-C"]).arg(format!("linker={}", linker::path().display())))?;
-            Ok(workspace::target().join("release/quoin"))
+            let program = zig::build(glibc::PROMISED)?;
+            glibc::check(&program, glibc::PROMISED).map(|()| program)
         }
         Build::Debug => {
             // With a test among the targets, dependencies have the same features as in the build of all tests.

@@ -9,12 +9,12 @@ pub(crate) mod chart;
 pub(crate) mod conda;
 mod guest;
 pub(crate) mod iscsi;
-pub(crate) mod linker;
 pub(crate) mod machines;
 pub(crate) mod python;
 mod system;
 mod unpacked;
 pub(crate) mod web;
+pub(crate) mod zig;
 
 use crate::workspace::{self, at};
 use std::fs;
@@ -24,7 +24,6 @@ use std::process::{Command, Stdio};
 /// Provides everything that `cargo xtask test` needs.
 pub(crate) fn all() -> Result<(), String> {
     components()?;
-    linker::provide()?;
     for_full_run()?;
     if machines::obstacle_to_building().is_none() {
         machines::provide_for_guests()?;
