@@ -1,13 +1,17 @@
 //! Downloads Debian packages without installing them: runs apt with its own sources, lists and state. That needs no
 //! root, ignores what is installed, and does not change the system.
 
-use crate::workspace;
+use crate::workspace::{self, at};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Debian's keys. If they are somewhere else, apt finds them by itself.
-const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+/// Where a distribution has its keys. If they are somewhere else, apt finds them by itself.
+const KEYRINGS: &str = "usr/share/keyrings";
+/// The parts of a release that have the tools. Ubuntu keeps many of them in the second.
+const COMPONENTS: [&str; 2] = ["main", "universe"];
+/// The site and the release for packages that only Debian has.
+const DEBIAN: (&str, &str) = ("http://deb.debian.org/debian", "trixie");
 /// What source lists may use instead of a release's name.
 const ALIASES: [&str; 5] = ["stable", "oldstable", "oldoldstable", "testing", "unstable"];
 
@@ -20,6 +24,14 @@ pub(crate) enum Suite {
     Backports,
 }
 
+/// A line of a source list.
+#[derive(PartialEq, Eq, Debug)]
+struct Source {
+    site: String,
+    suite: String,
+    components: Vec<&'static str>,
+}
+
 /// Apt for a single suite, with its lists up to date.
 pub(crate) struct Apt {
     options: Vec<String>,
@@ -29,25 +41,38 @@ pub(crate) struct Apt {
 impl Apt {
     /// Uses the site from which the system gets its own packages.
     pub(crate) fn new(suite: Suite) -> Result<Self, String> {
-        let (site, release) = source()?;
-        let name = match suite {
-            Suite::Release => release,
-            Suite::Backports => format!("{release}-backports"),
-        };
-        let apt = Self::prepare(&super::dir().join("apt").join(&name), &site, &name)
-            .map_err(|error| format!("cannot prepare apt's lists of {name}: {error}"))?;
+        let mut source = own_source()?;
+        if suite == Suite::Backports {
+            source.suite += "-backports";
+        }
+        Self::update(&source, &keyring(Path::new("/"), &about_system("ID")))
+    }
+
+    /// Uses Debian's own site from another distribution, which vouches for Debian's keys with a package.
+    pub(super) fn for_debian(&self) -> Result<Self, String> {
+        let keys = super::dir().join("debian-keys");
+        super::fetch(&keys, |dir| self.extract("debian-archive-keyring", dir))?;
+        let source =
+            Source { site: DEBIAN.0.to_owned(), suite: DEBIAN.1.to_owned(), components: vec!["main"] };
+        Self::update(&source, &keyring(&keys, "debian"))
+    }
+
+    fn update(source: &Source, keyring: &Path) -> Result<Self, String> {
+        let apt = Self::prepare(&super::dir().join("apt").join(&source.suite), source, keyring)
+            .map_err(|error| format!("cannot prepare apt's lists of {}: {error}", source.suite))?;
         workspace::run(apt.command("apt-get").args(["update", "-qq"]))?;
         Ok(apt)
     }
 
-    fn prepare(dir: &Path, site: &str, suite: &str) -> std::io::Result<Self> {
+    fn prepare(dir: &Path, source: &Source, keyring: &Path) -> std::io::Result<Self> {
         let (lists, archives) = (dir.join("lists"), dir.join("archives"));
         fs::create_dir_all(lists.join("partial"))?;
         fs::create_dir_all(archives.join("partial"))?;
         let (sources, status) = (dir.join("sources.list"), dir.join("status"));
         let signed =
-            if Path::new(KEYRING).exists() { format!("[signed-by={KEYRING}] ") } else { String::new() };
-        fs::write(&sources, format!("deb {signed}{site} {suite} main\n"))?;
+            if keyring.exists() { format!("[signed-by={}] ", keyring.display()) } else { String::new() };
+        let Source { site, suite, components } = source;
+        fs::write(&sources, format!("deb {signed}{site} {suite} {}\n", components.join(" ")))?;
         // An empty status file: apt sees no installed packages, so none can conflict.
         fs::write(&status, "")?;
         let places = [
@@ -101,6 +126,16 @@ impl Apt {
             .map_err(|error| format!("{}: {error}", into.display()))
     }
 
+    /// Unpacks one package without dependencies in an empty directory, and returns the root of its files.
+    pub(super) fn extract(&self, package: &str, dir: &Path) -> Result<PathBuf, String> {
+        self.download(package, dir)?;
+        let file =
+            fs::read_dir(dir).map_err(at(dir))?.flatten().next().ok_or("apt has downloaded nothing")?;
+        let root = dir.join("files");
+        workspace::output(Command::new("dpkg-deb").arg("--extract").arg(file.path()).arg(&root))?;
+        Ok(root)
+    }
+
     /// The packages on which a package depends.
     pub(crate) fn dependencies(&self, package: &str) -> Result<Vec<String>, String> {
         let output = workspace::output(self.command("apt-cache").args(["depends", package]))?;
@@ -110,27 +145,45 @@ impl Apt {
 
 /// The site and the name of the system's release, from its own sources. Their lists need not have been downloaded.
 pub(super) fn source() -> Result<(String, String), String> {
+    own_source().map(|source| (source.site, source.suite))
+}
+
+fn own_source() -> Result<Source, String> {
     let format = ["--format", "$(SITE) $(RELEASE) $(COMPONENT)", "Created-By: Packages"];
     let mut command = Command::new("apt-get");
     let targets = workspace::output(command.args(["--no-release-info", "indextargets"]).args(format))?;
-    let codename = codename(&fs::read_to_string("/etc/os-release").unwrap_or_default());
-    choose(&targets, &codename)
+    choose(&targets, &about_system("VERSION_CODENAME"))
         .ok_or_else(|| "apt has no source with packages of this system's release".to_owned())
 }
 
-fn choose(targets: &str, codename: &str) -> Option<(String, String)> {
-    let mut sources = targets.lines().filter_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
-        [site, release, "main"] => Some((site, release)),
-        _ => None,
-    });
-    let found = sources.find(|(_, release)| *release == codename || ALIASES.contains(release));
-    found.map(|(site, release)| (site.to_owned(), release.to_owned()))
+/// An alias comes last, because other vendors call their suites `stable` too, and their files may be read first.
+fn choose(targets: &str, codename: &str) -> Option<Source> {
+    let targets: Vec<Vec<_>> = targets.lines().map(|line| line.split(' ').collect()).collect();
+    let find = |names: &[&str]| {
+        targets.iter().find_map(|target| match target[..] {
+            [site, suite, "main"] if names.contains(&suite) => Some((site, suite)),
+            _ => None,
+        })
+    };
+    let (site, suite) = find(&[codename]).or_else(|| find(&ALIASES))?;
+    let is_listed = |component: &&str| targets.iter().any(|target| *target == [site, suite, component]);
+    let components = COMPONENTS.into_iter().filter(is_listed).collect();
+    Some(Source { site: site.to_owned(), suite: suite.to_owned(), components })
 }
 
-/// The name of the system's release, from the text of `/etc/os-release`.
-fn codename(text: &str) -> String {
-    let name = text.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
-    name.unwrap_or_default().trim_matches('"').to_owned()
+/// Ubuntu may have Debian's keys too, which do not sign its packages.
+fn keyring(root: &Path, distribution: &str) -> PathBuf {
+    root.join(KEYRINGS).join(format!("{distribution}-archive-keyring.gpg"))
+}
+
+fn about_system(key: &str) -> String {
+    value(&fs::read_to_string("/etc/os-release").unwrap_or_default(), key)
+}
+
+/// A value in the text of `/etc/os-release`.
+fn value(text: &str, key: &str) -> String {
+    let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+    value.unwrap_or_default().trim_matches('"').to_owned()
 }
 
 /// The dependencies in the output of `apt-cache depends`.
@@ -144,13 +197,26 @@ mod tests {
 
     #[test]
     fn the_source_of_the_release_is_chosen() {
-        let name = codename("ID=debian\nVERSION_CODENAME=bookworm\n");
+        let name = value("ID=debian\nVERSION_CODENAME=bookworm\n", "VERSION_CODENAME");
         let targets = "http://node nodistro main\nhttp://site/debian-security bookworm-security main\n\
                        http://site/debian bookworm contrib\nhttp://site/debian bookworm main\n";
-        let found = |site: &str, release: &str| Some((site.to_owned(), release.to_owned()));
+        let found = |site: &str, suite: &str| {
+            Some(Source { site: site.to_owned(), suite: suite.to_owned(), components: vec!["main"] })
+        };
         assert_eq!(choose(targets, &name), found("http://site/debian", "bookworm"));
         assert_eq!(choose("http://site/debian stable main\n", &name), found("http://site/debian", "stable"));
         assert_eq!(choose("http://node nodistro main\n", &name), None);
+    }
+
+    #[test]
+    fn ubuntu_has_two_components_and_its_source_comes_after_those_of_other_vendors() {
+        let targets = "http://browser/deb stable main\nhttp://site/ubuntu noble main\n\
+                       http://site/ubuntu noble universe\nhttp://site/ubuntu noble multiverse\n";
+        let source = choose(targets, "noble").unwrap();
+        assert_eq!(
+            (source.site.as_str(), source.components),
+            ("http://site/ubuntu", vec!["main", "universe"])
+        );
     }
 
     #[test]

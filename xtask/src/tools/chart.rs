@@ -2,8 +2,7 @@
 
 use super::apt::{Apt, Suite};
 use super::{conda, fetch, pip, system, unpacked};
-use crate::workspace::{self, at};
-use std::fs;
+use crate::workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -42,10 +41,8 @@ fn python_dir() -> PathBuf {
 fn fetch_promtool(dir: &Path) -> Result<PathBuf, String> {
     let apt = Apt::new(Suite::Release)?;
     let is_separate = apt.dependencies("prometheus")?.iter().any(|package| package == "promtool");
-    apt.download(if is_separate { "promtool" } else { "prometheus" }, dir)?;
-    let file = fs::read_dir(dir).map_err(at(dir))?.flatten().next().ok_or("apt has downloaded nothing")?;
-    workspace::output(Command::new("dpkg-deb").arg("--extract").arg(file.path()).arg(dir))?;
-    Ok(dir.join("usr/bin/promtool"))
+    let root = apt.extract(if is_separate { "promtool" } else { "prometheus" }, dir)?;
+    Ok(root.join("usr/bin/promtool"))
 }
 
 fn fetch_python_packages(dir: &Path) -> Result<PathBuf, String> {

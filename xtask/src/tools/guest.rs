@@ -19,7 +19,7 @@ pub(super) fn fetch() -> Result<(), String> {
         let (major, minor) = RECENT;
         format!(
             "the end-to-end tests need kernels with an NBD client for their guest: {reason}\n  \
-             on other systems than Debian: put its packages linux-image-*-cloud-amd64 (one of Linux \
+             on systems without apt: put Debian's packages linux-image-*-cloud-amd64 (one of Linux \
              {major}.{minor} or newer, and any older one) and {BUSYBOX} for amd64 into {}",
             dir.display()
         )
@@ -35,7 +35,9 @@ fn fetch_into(dir: &Path) -> Result<(), String> {
     fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     println!("downloading the guest's kernels into {}", dir.display());
     if !has_busybox || !has_kernel(&names, any) {
-        let release = Apt::new(Suite::Release)?;
+        let own = Apt::new(Suite::Release)?;
+        // Ubuntu packs its kernels in another way, and tests should not depend on how it configures them.
+        let release = if kernel(&own).is_ok() { own } else { own.for_debian()? };
         release.download(BUSYBOX, dir)?;
         release.download(&kernel(&release)?, dir)?;
     }
