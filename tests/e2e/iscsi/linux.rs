@@ -91,7 +91,7 @@ impl Linux {
         self.follow("mkfs.ext4");
         self.keep_and_discard_a_file();
         self.roles.quoin(&["volume", "resize", "vol1", "--size", "640MiB"]).ok();
-        self.until("sg_turs $disk; dmesg | grep -q 'Capacity data has changed'");
+        self.until("sg_turs --low $disk; dmesg | grep -q 'Capacity data has changed'");
         self.follow("--rescan");
         assert_eq!(self.run("blockdev --getsize64 $disk"), (640 * MIB).to_string());
     }

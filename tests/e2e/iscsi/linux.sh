@@ -30,7 +30,8 @@ finish_writes() {
 }
 
 # Takes a disk's unit attentions, which would fail the next command of sg3_utils.
-ready() { sg_turs $1 || sg_turs $1 || sg_turs $1; }
+# Without --low, sg_turs of sg3_utils 1.48 sends no command.
+ready() { sg_turs --low $1 || sg_turs --low $1 || sg_turs --low $1; }
 
 # Runs PERSISTENT RESERVE OUT on a disk.
 reserve() { ready $1 && sg_persist --no-inquiry --out --device "$@"; }

@@ -117,6 +117,11 @@ pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs
     let out = BufWriter::new(File::create(initramfs).expect("an image"));
     let mut archive = Archive::new(out);
     let written = (|| {
+        // Debian 12's programs look for their plugins and helpers in these, and later ones below `usr`.
+        for dir in ["lib", "sbin"] {
+            archive.directory(&format!("usr/{dir}"))?;
+            archive.link(dir, &format!("usr/{dir}"))?;
+        }
         archive.file("bin/busybox", &read(&within(&unpacked, "bin/busybox")))?;
         let is_debian = matches!(client, Client::Debian(_));
         let next = if is_debian { debian::SWITCH } else { ". /main" };
