@@ -12,7 +12,7 @@ pub use generate::generate;
 use error::Cause;
 use quoin_cipher::{DataKey, WrappingKey};
 use quoin_types::{KeyName, WrappedKey};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -90,11 +90,7 @@ fn empty_text() -> Text {
 }
 
 async fn read(path: PathBuf) -> io::Result<Text> {
-    let read = move || {
-        let mut text = empty_text();
-        std::fs::File::open(path)?.take(TEXT_BYTES_MAX as u64).read_to_end(&mut text)?;
-        Ok(text)
-    };
+    let read = move || quoin_input::read_armored(&path);
     tokio::task::spawn_blocking(read).await?
 }
 
@@ -180,6 +176,17 @@ mod tests {
         ] {
             expect(&KeyStore { dir: None, ..store(dir.path(), &script) }, cause).await;
         }
+    }
+
+    #[tokio::test]
+    async fn a_key_is_the_same_when_powershell_has_saved_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store(dir.path(), "");
+        let wrapped = store.wrap(&name("a"), None).await.unwrap();
+        let text = format!("\u{feff}{}\r\n", "a1".repeat(32));
+        let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(dir.path().join("a"), utf_16).unwrap();
+        store.unwrap(&wrapped).await.unwrap();
     }
 
     #[tokio::test]

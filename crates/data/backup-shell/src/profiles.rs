@@ -2,7 +2,7 @@
 //! No message shows what the file contains.
 
 use crate::Error;
-use crate::secrets::{SECRET_BYTES_MAX, read_text};
+use crate::secrets::read_text;
 use object_store::aws::AwsCredential;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,7 +30,7 @@ struct Profile<'a> {
 /// The keys of this profile. Without one, those of the default profile, or of the only one that has any.
 pub(crate) fn read_credentials(path: &Path, profile: Option<&str>) -> Result<AwsCredential, Error> {
     let refusal = |why: &str| Error::settings(format!("the credentials in {} {why}", path.display()), HINT);
-    let text = read_text(path, SECRET_BYTES_MAX, HINT)?;
+    let text = read_text(path, HINT)?;
     let all = parse(&text);
     let with_keys: Vec<&str> =
         all.iter().filter(|(_, one)| one.values[0].is_some()).map(|(name, _)| *name).collect();

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use url::{Host, Url};
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
 const NAME_BYTES_MAX: usize = 63;
 const HOST_BYTES_MAX: usize = 253;
 /// S3 allows 1,024 bytes in a name, and ours take up to 150.
@@ -108,13 +107,13 @@ impl Settings {
     /// # Errors
     /// The file cannot be read, or a setting is wrong.
     pub fn load(path: &Path) -> Result<BTreeMap<String, Self>, Error> {
-        let text = read_text(path, FILE_BYTES_MAX, HINT)?;
+        let text = read_text(path, HINT)?;
         let refusal = |why: &str| Error::settings(format!("{}: {why}", path.display()), HINT);
         let file: File = toml::from_str(&text).map_err(|error| {
-            let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
+            let place = quoin_input::place(&text, error.span().map_or(0, |span| span.start));
             // Serde puts a string that it refuses in double quotes.
             let why = error.message().split('"').next().unwrap_or_default().trim_end();
-            refusal(&format!("line {}: {}", 1 + before.matches('\n').count(), why.escape_debug()))
+            refusal(&format!("{place}: {}", why.escape_debug()))
         })?;
         let dir = path.parent().unwrap_or(Path::new(""));
         let checked = file.repositories.into_iter().map(|(name, written)| {

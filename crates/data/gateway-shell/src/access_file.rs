@@ -81,8 +81,8 @@ enum Cause {
     NoFile,
     #[error("its mode {0:04o} opens it to other users")]
     Exposed(u32),
-    #[error("it is not UTF-8")]
-    Encoding,
+    #[error(transparent)]
+    Encoding(io::Error),
     #[error(transparent)]
     Mistake(#[from] Mistake),
 }
@@ -159,7 +159,7 @@ fn load<R: FileRules>(path: &Path) -> Result<R, AccessError> {
         let hint = match &cause {
             Cause::Unreadable(_) | Cause::NoFile => R::UNREADABLE_HINT,
             Cause::Exposed(_) => R::EXPOSED_HINT,
-            Cause::Encoding => "save it as UTF-8",
+            Cause::Encoding(_) => "save it as UTF-8",
             Cause::Mistake(mistake) => mistake.hint,
         };
         AccessError { protocol: R::PROTOCOL, path: path.to_owned(), cause, hint }
@@ -174,9 +174,11 @@ fn read<R: FileRules>(path: &Path) -> Result<R, Cause> {
     if file.mode() & R::EXPOSING_MODE != 0 {
         return Err(Cause::Exposed(file.mode() & 0o777));
     }
-    // Without a byte order mark, simple text in UTF-16 looks like UTF-8 with zeros in between.
-    let text = String::from_utf8(fs::read(path)?).ok().filter(|text| !text.contains('\0'));
-    Ok(R::from_text(&text.ok_or(Cause::Encoding)?)?)
+    let text = quoin_input::read_text(path).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => Cause::Encoding(error),
+        _ => Cause::Unreadable(error),
+    })?;
+    Ok(R::from_text(&text)?)
 }
 
 #[cfg(test)]

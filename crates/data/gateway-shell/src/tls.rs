@@ -33,8 +33,6 @@ type Stamp = Option<(u64, u64, u64, i64, i64)>;
 pub(super) enum CredentialsError {
     #[error("cannot read {0}: {1}")]
     File(PathBuf, io::Error),
-    #[error("{0} is not UTF-8: save it as UTF-8")]
-    Text(PathBuf),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error("{0}: {1}")]
@@ -82,15 +80,23 @@ fn stamps(source: &TlsCredentials) -> Vec<Stamp> {
 }
 
 fn read(source: &TlsCredentials) -> Result<Server, CredentialsError> {
-    let bytes = |path: &Path| fs::read(path).map_err(|error| CredentialsError::File(path.to_owned(), error));
+    let bytes = |path: &Path| {
+        quoin_input::read_armored(path).map_err(|error| CredentialsError::File(path.to_owned(), error))
+    };
     match source {
         TlsCredentials::Certificate { certificate, key, clients, client_ca } => {
             let client_ca = client_ca.as_deref().map(bytes).transpose()?;
             let (certificate, key) = (bytes(certificate)?, bytes(key)?);
-            Ok(Server::with_certificate(&certificate, &key, *clients, client_ca.as_deref())?)
+            Ok(Server::with_certificate(
+                &certificate,
+                &key,
+                *clients,
+                client_ca.as_deref().map(Vec::as_slice),
+            )?)
         }
         TlsCredentials::Keys(path) => {
-            let text = String::from_utf8(bytes(path)?).map_err(|_| CredentialsError::Text(path.clone()))?;
+            let text =
+                quoin_input::read_text(path).map_err(|error| CredentialsError::File(path.clone(), error))?;
             let keys =
                 quoin_tls::read_keys(&text).map_err(|error| CredentialsError::Keys(path.clone(), error))?;
             Ok(Server::with_keys(&keys)?)

@@ -5,14 +5,11 @@ use crate::{Credentials, Error, Key, Trust};
 use prost::Message;
 use quoin_api::v1;
 use quoin_disk::draft::{self, Options};
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 use zeroize::Zeroizing;
 
 const NOTES: &str = "QUOIN IDENTITY";
-/// The largest file that is read: enough for some 100,000 revocations.
-const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// What an identity file contains.
 #[derive(Clone, Debug)]
@@ -95,16 +92,13 @@ pub(crate) fn to_pem(tag: &str, contents: &[u8]) -> String {
     )
 }
 
-/// Reads a file with a secret.
+/// Reads a file with PEM or a token.
 pub fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
-    let mut bytes = Zeroizing::new(Vec::new());
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    let source = match read {
-        Ok(length) if length as u64 <= FILE_BYTES_MAX => return Ok(bytes),
-        Ok(_) => io::Error::other("it is larger than 8 MiB"),
-        Err(error) => error,
-    };
-    Err(Error::File { action: "read", path: path.to_owned(), source })
+    quoin_input::read_armored(path).map_err(|source| Error::File {
+        action: "read",
+        path: path.to_owned(),
+        source,
+    })
 }
 
 /// Writes a file that only its owner can read, durably, and completely or not at all.

@@ -84,7 +84,7 @@ impl State {
     /// The state in `dir`, if there is one.
     pub(crate) fn load(dir: &Path) -> Result<Option<Self>, Failure> {
         let path = dir.join("cluster.json");
-        let text = match std::fs::read_to_string(&path) {
+        let text = match quoin_input::read_text(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(Failure::io(format_args!("read {}", path.display()), &error)),

@@ -2,8 +2,12 @@
 
 use crate::failure::Failure;
 use serde::de::DeserializeOwned;
+use std::io::ErrorKind;
 use std::path::Path;
 use toml::de::{DeTable, DeValue, Deserializer};
+
+/// An error that would be longer leaves out the line that it is about.
+const QUOTING_BYTES_MAX: usize = 2000;
 
 /// The options in a file.
 pub(crate) fn read<O: DeserializeOwned>(path: &Path) -> Result<O, Failure> {
@@ -12,17 +16,22 @@ pub(crate) fn read<O: DeserializeOwned>(path: &Path) -> Result<O, Failure> {
 
 /// The same without one table, if that is named. No error then quotes a line, because it may have a secret.
 pub(crate) fn read_except<O: DeserializeOwned>(path: &Path, other: Option<&str>) -> Result<O, Failure> {
-    let bytes = std::fs::read(path).map_err(|error| {
-        Failure::bad_usage(format!("option `config`: cannot read {}: {error}", path.display()))
-            .hint("deploy/config has an example for each role")
+    let text = quoin_input::read_text(path).map_err(|error| {
+        let hint = match error.kind() {
+            ErrorKind::InvalidData => {
+                "save it as UTF-8: most editors offer a choice of encodings when they save a file"
+            }
+            _ => "it must be a file with settings in TOML; deploy/config has an example for each role",
+        };
+        Failure::bad_usage(format!("option `config`: cannot read {}: {error}", path.display())).hint(hint)
     })?;
-    let text = utf8(&bytes).map_err(|reason| {
-        Failure::bad_usage(format!("the file {} is not UTF-8: {reason}", path.display()))
-            .hint("save it as UTF-8: most editors offer a choice of encodings when they save a file")
-    })?;
+    let text = text.as_str();
     let refusal = |error: &toml::de::Error| {
-        let why = if other.is_some() { error.message().to_owned() } else { error.to_string() };
-        Failure::bad_usage(format!("cannot understand the file {}: {why}", path.display()))
+        let quoting = Some(error.to_string()).filter(|why| other.is_none() && why.len() <= QUOTING_BYTES_MAX);
+        let why = quoting.unwrap_or_else(|| error.message().to_owned());
+        let place = error.span().map(|span| format!(" in {}", quoin_input::place(text, span.start)));
+        let (path, place) = (path.display(), place.unwrap_or_default());
+        Failure::bad_usage(format!("cannot understand the file {path}{place}: {why}"))
     };
     let mut table = DeTable::parse(text).map_err(|error| {
         refusal(&error)
@@ -54,17 +63,4 @@ fn needs_its_spelling(value: &DeValue<'_>) -> bool {
         }
         _ => false,
     }
-}
-
-/// The text of a file, without the byte order mark that some editors write; or why it is not UTF-8.
-fn utf8(bytes: &[u8]) -> Result<&str, String> {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    // Without a mark, simple text in UTF-16 looks like UTF-8 with zeros in between.
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") || bytes.contains(&0) {
-        return Err("it looks like UTF-16".to_owned());
-    }
-    str::from_utf8(bytes).map_err(|error| {
-        let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        format!("line {line} has a character in another encoding")
-    })
 }

@@ -203,7 +203,7 @@ fn a_foreign_directory_is_left_alone() {
 }
 
 #[test]
-fn a_configuration_file_is_utf_8_and_the_mark_before_it_does_not_matter() {
+fn a_configuration_file_without_a_mark_must_be_utf_8() {
     let directory = tempfile::tempdir().unwrap();
     let run = |bytes: &[u8]| {
         std::fs::write(directory.path().join("m.toml"), bytes).unwrap();
@@ -217,13 +217,11 @@ fn a_configuration_file_is_utf_8_and_the_mark_before_it_does_not_matter() {
     assert!(marked.contains("`id` = \"from-file\""), "{marked}");
     let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
     let latin: Vec<u8> = text.chars().map(|letter| u8::try_from(letter).unwrap()).collect();
-    for bytes in [
-        utf16(u16::to_le_bytes),
-        utf16(u16::to_be_bytes),
-        [b"\xff\xfe", &utf16(u16::to_le_bytes)[..]].concat(),
-        latin,
-    ] {
+    for bytes in [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), latin] {
         let refusal = run(&bytes);
-        assert!(refusal.contains("m.toml is not UTF-8") && refusal.contains("save it as UTF-8"), "{refusal}");
+        assert!(
+            refusal.contains("m.toml: it is not UTF-8") && refusal.contains("save it as UTF-8"),
+            "{refusal}"
+        );
     }
 }

@@ -3,4 +3,5 @@
 mod check_config;
 mod command_line;
 mod disk;
+mod input;
 mod unread_output;

@@ -13,7 +13,6 @@ use reqwest::{Certificate, Client};
 use std::time::Duration;
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-const CA_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Timeout {
@@ -38,7 +37,7 @@ impl Connector {
             place.access == Access::InstanceRole || !place.is_plain() && place.ca_file.is_none();
         let mut certificates = Vec::new();
         if let Some(path) = &place.ca_file {
-            let text = read_text(path, CA_BYTES_MAX, HINT)?;
+            let text = read_text(path, HINT)?;
             certificates = Certificate::from_pem_bundle(text.as_bytes()).unwrap_or_default();
             if certificates.is_empty() {
                 return Err(Error::settings(format!("{} has no certificate", path.display()), HINT));

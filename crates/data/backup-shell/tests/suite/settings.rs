@@ -64,7 +64,7 @@ fn credentials_are_read_as_other_tools_write_them_and_never_shown() {
         (profile.repeat(2), "twice in one profile"),
         (format!("[a]\n{profile}[b]\n{profile}"), "several profiles"),
         (format!("[default]\nrole_arn = {SECRET}\n[source]\n{profile}"), "a role in line 2"),
-        (SECRET.repeat(10_000), "more than 65536 bytes"),
+        (SECRET.repeat(1 << 20), "larger than the limit of 8 MiB"),
     ] {
         let error = with(text).unwrap_err();
         assert!(error.contains(words) && !error.contains(SECRET), "{error}");

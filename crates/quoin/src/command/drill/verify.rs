@@ -16,10 +16,7 @@ use quoin_load::PowerCut;
 use quoin_load_shell::{Export, power_cut, read};
 use quoin_types::hex;
 use serde_json::{Value, json};
-use std::io::Read;
 use std::path::Path;
-
-const INDEX_BYTES_MAX: u64 = 1 << 20;
 
 /// What has become of one volume's flushed writes.
 struct Finding<'a> {
@@ -98,9 +95,9 @@ pub(super) async fn run(client: &Client, gateway: &str, file: &Path) -> Result<(
 
 fn load_index(file: &Path) -> Result<Index, Failure> {
     let name = file.display();
-    let opened =
-        std::fs::File::open(file).map_err(|error| Failure::io(format_args!("read {name}"), &error))?;
-    serde_json::from_reader(std::io::BufReader::new(opened.take(INDEX_BYTES_MAX)))
+    let text =
+        quoin_input::read_text(file).map_err(|error| Failure::io(format_args!("read {name}"), &error))?;
+    serde_json::from_str(&text)
         .map_err(|error| Failure::bad_usage(format!("{name} is not from `quoin drill --power-cut`: {error}")))
 }
 

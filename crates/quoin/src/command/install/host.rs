@@ -201,9 +201,9 @@ pub(super) fn cannot(action: &str, path: &Path) -> impl Fn(io::Error) -> Failure
 
 /// The text of a file, if it exists.
 pub(super) fn read(path: &Path) -> Result<Option<String>, Failure> {
-    match fs::read_to_string(path) {
+    match quoin_input::read_text(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        text => text.map(Some).map_err(cannot("read", path)),
+        text => text.map(|text| Some(text.to_string())).map_err(cannot("read", path)),
     }
 }
 

@@ -12,8 +12,7 @@ use quoin_cluster_manager::Survivor;
 use quoin_disk::OsDir;
 use quoin_storage_node_shell::inventory;
 use serde_json::json;
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The inventory of a disk with 20,000 copies has about 1 MiB.
@@ -72,17 +71,12 @@ pub(crate) fn run(args: &RebuildArgs) -> Result<Report, Failure> {
 }
 
 fn read(path: &Path) -> Result<Inventory, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    read.map_err(|error| Failure::io(format!("read {}", path.display()), &error))?;
-    let unusable = |why: &str| {
+    let bytes = quoin_input::read(path, FILE_BYTES_MAX)
+        .map_err(|error| Failure::io(format!("read {}", path.display()), &error))?;
+    inventory::decode(&bytes).map_err(|why| {
         Failure::failed(format!("{} cannot be used as an inventory: {why}", path.display()))
             .hint("`quoin disk inventory DIR --to FILE` writes one; copy it as a binary file")
-    };
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(unusable("it is larger than 256 MiB"));
-    }
-    inventory::decode(&bytes).map_err(|why| unusable(&why.to_string()))
+    })
 }
 
 /// A condition in a word, and what it means.
