@@ -224,8 +224,11 @@ fn a_dry_run_changes_nothing_and_mistakes_can_be_undone() {
 
     two.sh("ip address add 198.51.100.12/24 dev host0").ok();
     assert_refused(two, "quoin join <token", "several addresses");
-    two.sh_with_input("script -qec 'quoin join --no-manager --mover' /dev/null", &format!("{token}\n1\n"))
-        .ok();
+    let (start, end) = token.split_at(80);
+    let on_terminal = |flags| format!("script -qec 'quoin join {flags}' /dev/null");
+    let pasted = format!("Next, paste this token:\n\n{start}\n{end}\n\nKeep it secret.\n");
+    two.sh_with_input(&on_terminal(format!("--dry-run --address {}", two.address())), &pasted).ok();
+    two.sh_with_input(&on_terminal("--no-manager --mover".to_owned()), &format!("{token}\n1\n")).ok();
     let joined = join(two, "");
     assert!(joined["machine"] == "host-2" && joined["address"] == two.address().to_string(), "{joined}");
     two.sh("test ! -e /etc/quoin/ca.pem; quoin volume list").ok();

@@ -120,7 +120,9 @@ impl Sessions {
 
     /// `link` may also be just the code.
     pub(crate) fn log_in(&self, link: &str) -> Result<Arc<Session>, Trouble> {
-        let code = link.rsplit('#').next().unwrap_or_default();
+        // A pasted link may have been broken into lines, or come with its quotes.
+        let is_foreign = |character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character);
+        let code = &link.rsplit('#').next().unwrap_or_default().replace(is_foreign, "");
         let (principal, managers, person) = match &self.access {
             Access::Local(announce) => {
                 self.use_local_code(code)?;
@@ -245,7 +247,8 @@ mod tests {
                 .unwrap()
         };
         let good = link(&ours, "admin/ann", "read-only/console", "https://a", 0);
-        let session = sessions.log_in(&good).unwrap();
+        let (start, end) = good.split_at(72);
+        let session = sessions.log_in(&format!(" <{start}\r\n {end}>. ")).unwrap();
         assert!(
             session.is_admin
                 && sessions.find(&["x", &session.cookie]).is_some()

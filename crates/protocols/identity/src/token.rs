@@ -9,6 +9,8 @@ use quoin_api::v1;
 use zeroize::Zeroizing;
 
 const SECRET_BYTES: usize = 32;
+/// Far more than a token with several CAs has.
+const TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// Why a text is not a token. No message repeats the text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -19,6 +21,9 @@ pub enum TokenError {
     /// Its checksum does not match.
     #[error("the token is mistyped or incomplete")]
     Damaged,
+    /// It is not clear which one is meant.
+    #[error("it has several different tokens")]
+    Several,
 }
 
 /// A join token.
@@ -54,12 +59,27 @@ impl Token {
         Zeroizing::new(format!("{}{}", Self::PREFIX, URL_SAFE_NO_PAD.encode(&bytes)))
     }
 
-    /// Reads a file's content. Editors, mail and Windows may have added line breaks, quotes, a byte order mark, or the
-    /// zeros of UTF-16.
+    /// Finds the token in what was saved or pasted. Editors, mail and Windows may have broken it into lines or added the
+    /// zeros of UTF-16, and it may stand in quotes, in a command, or in the whole output of the command that made it.
     pub fn parse(text: &[u8]) -> Result<Self, TokenError> {
-        let is_part = |byte: &u8| byte.is_ascii_graphic() && !b"\"'`".contains(byte);
-        let text = Zeroizing::new(text.iter().copied().filter(is_part).collect::<Vec<u8>>());
-        let encoded = text.strip_prefix(Self::PREFIX.as_bytes()).ok_or(TokenError::Other)?;
+        let (joined, ends) = join_words(text);
+        let prefix = Self::PREFIX.as_bytes();
+        let starts = joined.windows(prefix.len()).enumerate().filter(|(_, window)| *window == prefix);
+        let mut found = Err(TokenError::Other);
+        for start in starts.map(|(index, _)| index + prefix.len()) {
+            // Only the checksum tells a further line of the token from the next word.
+            let later = &ends[ends.partition_point(|end| *end <= start)..];
+            let mut later = later.iter().take_while(|end| **end - start <= TEXT_BYTES_MAX);
+            found = match (found, later.find_map(|end| Self::decode(&joined[start..*end]).ok())) {
+                (Ok(first), Some(next)) if first != next => return Err(TokenError::Several),
+                (Ok(token), _) | (_, Some(token)) => Ok(token),
+                (Err(_), None) => Err(TokenError::Damaged),
+            };
+        }
+        found
+    }
+
+    fn decode(encoded: &[u8]) -> Result<Self, TokenError> {
         let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(encoded).map_err(|_| TokenError::Damaged)?);
         let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(TokenError::Damaged)?;
         if crc32fast::hash(body).to_le_bytes() != *checksum {
@@ -69,4 +89,16 @@ impl Token {
             v1::TokenContent::decode(body).ok().filter(|content| content.secret.len() == SECRET_BYTES);
         content.map(Self).ok_or(TokenError::Damaged)
     }
+}
+
+/// The characters of a text that a token may have, and where each run of them ends.
+fn join_words(text: &[u8]) -> (Zeroizing<Vec<u8>>, Vec<usize>) {
+    let mut joined = Zeroizing::new(Vec::with_capacity(text.len()));
+    let mut ends = Vec::new();
+    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_\0".contains(byte));
+    for word in words.filter(|word| !word.is_empty()) {
+        joined.extend(word.iter().filter(|byte| **byte != 0));
+        ends.push(joined.len());
+    }
+    (joined, ends)
 }

@@ -20,6 +20,25 @@ fn a_token_survives_editors_mail_and_windows() {
 }
 
 #[test]
+fn a_token_is_found_in_what_was_copied_with_it() {
+    let other = token().to_text();
+    let token = token();
+    let text = token.to_text().to_string();
+    let quoted = text.as_bytes().chunks(72).map(|line| format!("> {}\n", str::from_utf8(line).unwrap()));
+    for pasted in [
+        format!("\x1b[200~{text}\x1b[201~\n"),
+        format!("root@host-2:~# echo '{text}' | quoin join"),
+        format!("Next, paste this token:\n\n{text}\n\nKeep it secret: it admits 10 machines.\n"),
+        format!("{{\"machine\":\"quoin1-a\",\"token\":\"{text}\",\"uses\":10}}"),
+        format!("“{text}”."),
+        format!("{text}{}", quoted.collect::<String>()),
+    ] {
+        assert_eq!(Token::parse(pasted.as_bytes()), Ok(token.clone()), "{pasted}");
+    }
+    assert_eq!(Token::parse(format!("{text}\n{}", *other).as_bytes()), Err(TokenError::Several));
+}
+
+#[test]
 fn every_mistyped_or_missing_character_is_noticed() {
     let text = token().to_text().as_bytes().to_vec();
     for index in Token::PREFIX.len()..text.len() {

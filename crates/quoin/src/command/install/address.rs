@@ -55,11 +55,28 @@ fn ask(candidates: &[Candidate]) -> Result<String, Failure> {
     eprint!("{list}Which one should the other machines use? [1-{}] ", candidates.len());
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(|error| Failure::io("read the answer", &error))?;
-    let answer = answer.trim();
-    let numbered = answer.parse::<usize>().ok().and_then(|number| candidates.get(number.checked_sub(1)?));
-    let chosen =
-        numbered.or_else(|| candidates.iter().find(|one| read(answer).is_ok_and(|host| host == one.host)));
-    chosen.map(|one| one.host.clone()).ok_or_else(|| Failure::bad_usage("no address was chosen").hint(HINT))
+    chosen(candidates, &answer).map(|one| one.host.clone()).ok_or_else(|| {
+        Failure::bad_usage("no address was chosen: the answer must be one number or address of the list")
+            .hint(HINT)
+    })
+}
+
+/// The answer may be a number, an address or an interface, or a line of the list or of `ip address`. A terminal may have
+/// marked it as pasted.
+fn chosen<'a>(candidates: &'a [Candidate], answer: &str) -> Option<&'a Candidate> {
+    let answer = answer.replace("\x1b[200~", "").replace("\x1b[201~", "");
+    let words = answer.split(|character: char| !character.is_alphanumeric() && !".:-_".contains(character));
+    let words: Vec<_> =
+        words.map(|word| word.trim_end_matches('.')).filter(|word| !word.is_empty()).collect();
+    if let [word] = words[..]
+        && let Ok(number) = word.parse::<usize>()
+    {
+        return candidates.get(number.checked_sub(1)?);
+    }
+    let has_host = |one: &Candidate| words.iter().any(|word| read(word).is_ok_and(|host| host == one.host));
+    let mut named = candidates.iter().filter(|one| has_host(one) || words == [one.interface.as_str()]);
+    let first = named.next()?;
+    named.all(|other| other.host == first.host).then_some(first)
 }
 
 /// The lasting addresses in the output of `ip -json address`, on interfaces that have a link.
@@ -113,6 +130,28 @@ mod tests {
                 {"local": "fe80::1", "scope": "link"}]}]"#;
         let hosts: Vec<String> = candidates(listed).into_iter().map(|one| one.host).collect();
         assert_eq!(hosts, ["192.0.2.11", "[2001:db8::1]"]);
+    }
+
+    #[test]
+    fn an_answer_may_be_pasted_but_must_name_one_address() {
+        let candidates = [("192.0.2.1", "eth0"), ("192.0.2.11", "eth1"), ("[2001:db8::1]", "eth1")]
+            .map(|(host, interface)| Candidate { host: host.to_owned(), interface: interface.to_owned() });
+        let host = |answer| chosen(&candidates, answer).map(|one| one.host.as_str());
+        for answer in [
+            " 2\r\n",
+            "2.",
+            "\x1b[200~2\x1b[201~",
+            "'192.0.2.11'",
+            "  2. 192.0.2.11 on eth1",
+            "inet 192.0.2.11/24 brd 192.0.2.255 scope global eth1",
+        ] {
+            assert_eq!(host(answer), Some("192.0.2.11"), "{answer:?}");
+        }
+        assert_eq!(host("eth0"), Some("192.0.2.1"));
+        assert_eq!(host("[2001:DB8::1]"), Some("[2001:db8::1]"));
+        for answer in ["", "0", "4", "1 2", "eth1", "192.0.2.111", "192.0.2.1, 192.0.2.11"] {
+            assert_eq!(host(answer), None, "{answer:?}");
+        }
     }
 
     #[test]

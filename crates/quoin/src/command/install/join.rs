@@ -5,21 +5,18 @@ use super::membership::{self, Standing};
 use super::record::Record;
 use super::roles::{self, Place};
 use super::settings::Managers;
-use super::{MachineArgs, StepArgs};
+use super::{MachineArgs, StepArgs, paste};
 use crate::cli::Output;
 use crate::failure::Failure;
 use crate::options::membership::{is_token, not_a_file};
 use clap::Args;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_identity::{Token, read_file};
-use rustix::termios::{self, LocalModes, OptionalActions};
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 const TOKEN_HINT: &str =
     "`quoin init` prints a token, and so does `quoin token create --machine` on a manager's machine";
-/// Far more than a token with several CAs has.
-const TOKEN_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
@@ -185,19 +182,8 @@ fn read_token(file: Option<&Path>) -> Result<Option<Token>, Failure> {
 
 fn read_input() -> io::Result<Vec<u8>> {
     let stdin = io::stdin();
-    if !stdin.is_terminal() {
-        let mut text = Vec::new();
-        stdin.take(TOKEN_BYTES_MAX).read_to_end(&mut text)?;
-        return Ok(text);
+    if stdin.is_terminal() {
+        return paste::ask(&stdin);
     }
-    let usual = termios::tcgetattr(&stdin)?;
-    let mut hidden = usual.clone();
-    hidden.local_modes.remove(LocalModes::ECHO);
-    termios::tcsetattr(&stdin, OptionalActions::Now, &hidden)?;
-    eprint!("Paste the token, which is not shown, and press Enter: ");
-    let mut line = String::new();
-    let read = stdin.read_line(&mut line);
-    eprintln!();
-    termios::tcsetattr(&stdin, OptionalActions::Now, &usual)?;
-    read.map(|_| line.into_bytes())
+    quoin_input::read_stream(stdin, quoin_input::TEXT_BYTES_MAX).map(|text| text.to_vec())
 }

@@ -11,6 +11,7 @@ pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod leave;
 mod membership;
+mod paste;
 mod record;
 #[cfg(test)]
 mod released;
