@@ -303,6 +303,11 @@ fn no_data_is_erased_by_accident() {
 
     assert_refused(one, "quoin disk add /etc --erase", "not empty");
     assert_refused(one, "mkdir /run/disk; quoin disk add /run/disk", "tmpfs");
+    let said =
+        one.sh("mkdir /var/tmp/disk; ln -s /var/tmp/disk /srv/link; quoin disk add /srv/link --dry-run").ok();
+    assert!(said.stderr.contains("warning: the data in /var/tmp/disk may be lost"), "{}", said.stderr);
+    let warnings = &json_of(one, "disk add /srv/link --dry-run")["warnings"];
+    assert!(warnings[0].as_str().is_some_and(|warning| warning.contains("in /var/tmp,")), "{warnings}");
     one.sh("mkdir -p '/srv/my disk'").ok();
     assert_eq!(
         json_of(one, "disk add '/srv/my disk' --capacity 1GiB")["address"],

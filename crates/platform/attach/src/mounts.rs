@@ -42,6 +42,11 @@ impl Mount {
         })
     }
 
+    /// Its filesystem's device, `major:minor`.
+    pub fn number(&self) -> &str {
+        &self.number
+    }
+
     /// Whether its filesystem is on the device `major:minor`.
     pub fn is_on(&self, number: &str) -> bool {
         self.number == number
@@ -92,6 +97,21 @@ impl Table {
     /// The topmost mount on a path.
     pub fn at(&self, point: &Path) -> Option<&Mount> {
         self.0.iter().rfind(|mount| mount.point == point)
+    }
+
+    /// The mount that has a path, which must be without links.
+    pub fn below(&self, path: &Path) -> Option<&Mount> {
+        path.ancestors().find_map(|above| self.at(above))
+    }
+
+    /// Where a path is in the mount that shows the most of its filesystem. For a bind mount, that is its source.
+    pub fn origin(&self, path: &Path) -> Option<PathBuf> {
+        let own = self.below(path)?;
+        let within = own.root.join(path.strip_prefix(&own.point).ok()?);
+        let showing =
+            self.iter().filter(|mount| mount.number == own.number && within.starts_with(&mount.root));
+        let widest = showing.min_by_key(|mount| mount.root.components().count())?;
+        Some(widest.point.join(within.strip_prefix(&widest.root).ok()?))
     }
 
     /// Whether two mounts cover the same file or directory. Below a directory that is itself a shared bind mount, the

@@ -10,7 +10,7 @@ mod unit;
 pub(crate) use machine::Machine;
 
 use crate::failure::{Failure, Kind};
-use crate::{installed, view};
+use crate::{installed, transient, view};
 use clap::Args;
 use std::fmt::Display;
 use std::path::Path;
@@ -30,6 +30,11 @@ pub(crate) struct CheckArgs {
 pub(crate) trait Check {
     /// Fails if the role could not start on this machine.
     fn check(&self, machine: &Machine) -> Result<(), Failure>;
+
+    /// Where the role keeps what it needs after a reboot.
+    fn data_dir(&self) -> Option<&Path> {
+        None
+    }
 }
 
 /// `load` returns the configuration, of which `file` is a part, and the text to print if it is good.
@@ -53,6 +58,11 @@ pub(crate) fn run<C: Check>(
         }
     }
     let (config, text) = load()?;
+    if let Some(warning) =
+        config.data_dir().and_then(|dir| transient::System::read().warning_of_data_dir(dir))
+    {
+        warn(warning);
+    }
     config.check(&Machine::new(provided)).map_err(|failure| Failure { kind: Kind::BadUsage, ..failure })?;
     view::print(&text).map(drop)
 }

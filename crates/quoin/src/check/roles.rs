@@ -23,6 +23,10 @@ fn refusal(error: impl Display) -> Failure {
 }
 
 impl Check for quoin_manager_shell::Config {
+    fn data_dir(&self) -> Option<&Path> {
+        Some(&self.data_dir)
+    }
+
     fn check(&self, machine: &Machine) -> Result<(), Failure> {
         check_ca(self)?;
         machine.data_dir(&self.data_dir)?;
@@ -31,6 +35,10 @@ impl Check for quoin_manager_shell::Config {
 }
 
 impl Check for quoin_storage_node_shell::Config {
+    fn data_dir(&self) -> Option<&Path> {
+        Some(&self.data_dir)
+    }
+
     fn check(&self, machine: &Machine) -> Result<(), Failure> {
         machine.data_dir(&self.data_dir)?;
         let past = match quoin_storage_node_shell::past(self) {
@@ -44,6 +52,10 @@ impl Check for quoin_storage_node_shell::Config {
 }
 
 impl Check for quoin_gateway_shell::Config {
+    fn data_dir(&self) -> Option<&Path> {
+        Some(&self.data_dir)
+    }
+
     fn check(&self, machine: &Machine) -> Result<(), Failure> {
         check_access_files(self)?;
         quoin_gateway_shell::check_tls(self).map_err(refusal)?;

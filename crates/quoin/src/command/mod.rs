@@ -37,13 +37,14 @@ pub(crate) mod volume;
 mod wait;
 mod watch;
 
+use crate::check::{self, Check};
 use crate::cli::{Cli, ClientArgs, Command};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::harmless::only_harmless;
 use crate::options::{Logging, Options, RoleArgs, Settings};
 use crate::view::Report;
-use crate::{check, dev, roles};
+use crate::{dev, roles, transient};
 use clap::{ArgMatches, Args};
 
 /// Runs the command. `matches` are those of the whole command line.
@@ -91,8 +92,8 @@ fn run_role<O: Options + Args>(
     matches: &ArgMatches,
     run: impl FnOnce(<O::Merged as Settings>::Config, &Logging) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    let file = args.config.clone();
     if args.check.check_config {
-        let file = args.config.clone();
         return check::run(args.check, file.as_deref(), || {
             let settings = args.load(matches)?;
             let (config, logging) = settings.resolve()?;
@@ -101,7 +102,10 @@ fn run_role<O: Options + Args>(
         });
     }
     let settings = args.load(matches)?;
-    let (config, logging) = settings.resolve()?;
+    let (config, mut logging) = settings.resolve()?;
+    if let Some(dir) = config.data_dir() {
+        logging.warnings.extend(transient::System::read().warning_at_start(dir, file.as_deref()));
+    }
     quoin_service::support::set_settings(only_harmless(&settings.to_string()));
     run(config, &logging)
 }

@@ -100,3 +100,17 @@ fn the_console_takes_a_file_which_flags_override() {
     both_refuse(dir, line, "nothing serves the HTTPS");
     both_refuse(dir, CONSOLE, "an identity of its own");
 }
+
+#[test]
+fn a_data_directory_that_a_reboot_empties_is_a_warning() {
+    let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+    let manager = "cluster-manager --id=1 --peers=1=127.0.0.1:1 --data-dir=d".to_owned();
+    for line in [format!("{NODE} {MEMBER}"), format!("{GATEWAY} {MEMBER}"), manager] {
+        check(
+            dir.path(),
+            &line,
+            0,
+            "warning: option `data_dir`: the data in d may be lost, because it is in /dev/shm",
+        );
+    }
+}

@@ -9,11 +9,12 @@ use super::host::{Host, cannot, output_of};
 use super::record::{Disk, Record};
 use super::service::Service;
 use super::{StepArgs, membership, roles, settings};
-use crate::cli::ClientArgs;
+use crate::cli::{ClientArgs, Output};
 use crate::command::node::lookup;
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::words;
+use crate::{check, transient};
 use clap::Args;
 use facts::Facts;
 use quoin_api::v1::{Node, NodeHealth};
@@ -24,6 +25,9 @@ use source::{LABEL, Source};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+
+const TRANSIENT_HINT: &str = "that is enough for a trial; for real data, add a disk or a directory such as /srv/disk, \
+                              and take this one out with `quoin node remove`";
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
@@ -70,6 +74,10 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     let all = lookup::all(&client).await?;
     let (mut disk, retired) =
         Facts { args: &args, record: &record, source: &source, own: &found.nodes, all: &all }.decide()?;
+    let warning = transient::System::read().warning(Path::new(&source.path));
+    if let Some(warning) = warning.as_ref().filter(|_| host.output == Output::Table) {
+        check::warn(format_args!("{warning}\n  hint: {TRANSIENT_HINT}"));
+    }
     for former in &retired {
         retire(&host, former, &disk)?;
     }
@@ -97,7 +105,11 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     let directory = service.data_dir().display().to_string();
     let next = next_step(&all, found.has_witness);
     let text = format!("Storage node {name} runs on {}, at port {}.\n{next}", source.path, disk.port);
-    host.finish(&text, json!({ "node": name, "directory": directory, "address": format!("{}:{}", record.address, disk.port) }))
+    let address = format!("{}:{}", record.address, disk.port);
+    host.finish(
+        &text,
+        json!({ "node": name, "directory": directory, "address": address, "warnings": warning.as_slice() }),
+    )
 }
 
 fn note(host: &Host, record: &mut Record, disk: &Disk) -> Result<(), Failure> {

@@ -57,7 +57,7 @@ impl Source {
     fn of_directory(path: &str) -> Result<Self, Failure> {
         let dir = Path::new(path);
         let table = mounts::table()?;
-        let mount = dir.ancestors().find_map(|above| table.at(above));
+        let mount = table.below(dir);
         if let Some(kind @ ("tmpfs" | "devtmpfs" | "ramfs" | "nfs" | "nfs4" | "cifs" | "smb3")) =
             mount.map(|mount| mount.filesystem.as_str())
         {
