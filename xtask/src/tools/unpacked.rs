@@ -62,10 +62,13 @@ fn write_scripts(root: &Path, into: &Path, names: &[&str]) -> io::Result<()> {
     Ok(())
 }
 
-/// The text of a script that finds everything relative to itself, so that the directory may be moved.
+/// The text of a script that finds everything relative to itself, so that the directory may be moved. Since Debian
+/// 13, QEMU would look for its drivers among the system's.
 fn script(program: &str, libraries: &str) -> String {
+    let drivers = format!("$root/usr/lib/{}-linux-gnu/qemu", std::env::consts::ARCH);
     format!(
-        "#!/bin/sh\nroot=${{0%/*}}/../root\nLD_LIBRARY_PATH=\"{libraries}\" exec \"$root/{program}\" \"$@\"\n"
+        "#!/bin/sh\nroot=${{0%/*}}/../root\nexport QEMU_MODULE_DIR=\"{drivers}\"\n\
+         LD_LIBRARY_PATH=\"{libraries}\" exec \"$root/{program}\" \"$@\"\n"
     )
 }
 
@@ -100,13 +103,17 @@ mod tests {
         fs::create_dir_all(&programs).unwrap();
         fs::create_dir_all(&libraries).unwrap();
         fs::write(libraries.join("libown.so.1"), "").unwrap();
-        fs::write(programs.join("say"), "#!/bin/sh\necho \"$1\"; ls \"$LD_LIBRARY_PATH\"\n").unwrap();
+        let drivers = root.join(format!("usr/lib/{}-linux-gnu/qemu", std::env::consts::ARCH));
+        fs::create_dir_all(&drivers).unwrap();
+        fs::write(drivers.join("block-iscsi.so"), "").unwrap();
+        let say = "#!/bin/sh\necho \"$1\"; ls \"$LD_LIBRARY_PATH\"; ls \"$QEMU_MODULE_DIR\"\n";
+        fs::write(programs.join("say"), say).unwrap();
         fs::set_permissions(programs.join("say"), fs::Permissions::from_mode(0o755)).unwrap();
         write_scripts(&root, &place.join("bin"), &["say", "gone"]).unwrap();
         let moved = place.with_extension("moved");
         fs::rename(&place, &moved).unwrap();
         let said = workspace::output(Command::new(moved.join("bin/say")).arg("two words"));
-        assert_eq!(said.as_deref(), Ok("two words\nlibown.so.1\n"));
+        assert_eq!(said.as_deref(), Ok("two words\nlibown.so.1\nblock-iscsi.so\n"));
         assert!(!moved.join("bin/gone").exists());
         fs::remove_dir_all(&moved).unwrap();
     }
