@@ -6,12 +6,13 @@
 # The images have the same files as those of `cargo xtask image`. The tools come from Debian 12, because newer versions
 # of mkfs turn on features that older kernels cannot mount.
 FROM rust:1.95-bookworm AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends python3-pip
+RUN apt-get update && apt-get install --yes --no-install-recommends libcap2-bin python3-pip
 WORKDIR /src
 COPY . .
 # For `quoin --version`.
 ARG QUOIN_COMMIT
-RUN cargo xtask image
+# The capability is for the chart's value `ioFlusher`.
+RUN cargo xtask image && setcap cap_sys_resource=p target/image/files/usr/bin/quoin
 
 FROM scratch AS nfs
 COPY --from=build /src/target/image/nfs-files/ /

@@ -24,6 +24,9 @@ useControlPlane: auto
 # Managers, storage nodes, gateways and movers use the machines' own network. That avoids the cost of an overlay, but no
 # NetworkPolicy protects them there: in an open cluster, whoever reaches their ports can read and write every volume.
 hostNetwork: false
+# Gateways, storage nodes, managers and movers start with the capability SYS_RESOURCE, so that a full page cache does not
+# throttle them, and give it up at once. Set this unless a policy holds their pods to the level `restricted` or `baseline`.
+ioFlusher: false
 # Set this if the pods' primary addresses are IPv6.
 ipv6: false
 # A ResourceQuota that allows the critical priority classes in this namespace, as GKE requires. It limits nothing.

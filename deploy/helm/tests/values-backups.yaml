@@ -19,3 +19,4 @@ backup:
 snapshots:
   enabled: true
 console: {enabled: true}
+ioFlusher: true

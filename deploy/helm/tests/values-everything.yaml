@@ -4,6 +4,7 @@ dataDir: "/mnt/it's #1 $(DISK)/"
 kubeletDir: '/var/lib/"k0s" {$(X)}/kubelet/'
 useControlPlane: true
 hostNetwork: true
+ioFlusher: true
 ipv6: true
 identity: {caSecrets: [quoin-ca, "1.10"]}
 log: {filter: "info,quoin_gateway=debug", format: json}

@@ -93,6 +93,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
         accepted += commands::check(workload, program, &config, &ca).map_err(named)?;
     }
     pods::check_metrics(&objects)?;
+    pods::check_flushers(&objects, &workspace::read(file)?)?;
     shares::check(&objects)?;
     identity::check(&objects)?;
     backups::check_secrets(&objects)?;

@@ -30,11 +30,34 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
     let is_restricted = pod["securityContext"]["runAsNonRoot"] == true
         && pod["securityContext"]["seccompProfile"]["type"] == "RuntimeDefault"
         && items(&pod["volumes"]).all(|volume| volume["hostPath"].is_null())
-        && containers(workload).map(|container| &container["securityContext"]).all(|security| {
+        && containers(workload).all(|container| {
+            let security = &container["securityContext"];
             security["allowPrivilegeEscalation"] == false
-                && security["capabilities"] == json!({"drop": ["ALL"]})
+                && (security["capabilities"] == json!({"drop": ["ALL"]}) || is_flusher(container))
         });
     ensure(is_restricted, "only DaemonSets and shares may need more than the security level `restricted`")
+}
+
+fn is_on_the_way_to_disk(container: &Value) -> bool {
+    ["gateway", "storage-node", "cluster-manager", "mover"].contains(&text(&container["args"][0]))
+}
+
+fn is_flusher(container: &Value) -> bool {
+    let capabilities = &container["securityContext"]["capabilities"];
+    is_on_the_way_to_disk(container) && *capabilities == json!({"drop": ["ALL"], "add": ["SYS_RESOURCE"]})
+}
+
+/// Checks which roles may become flushers, given the text of the values.
+pub(super) fn check_flushers(objects: &[Value], values: &str) -> Result<(), String> {
+    let is_wanted = |role: &Value| {
+        values.contains("\nioFlusher: true")
+            && (role["name"] == "gateway" || !values.contains("\nopenshift: {enabled: true"))
+    };
+    let mut roles = objects.iter().flat_map(containers).filter(|container| is_on_the_way_to_disk(container));
+    ensure(
+        roles.all(|role| is_flusher(role) == is_wanted(role)),
+        "a role's capabilities do not follow `ioFlusher`",
+    )
 }
 
 /// Whether a container copes with a shutdown of its own machine, and with the loss of the API server.

@@ -2,14 +2,19 @@
 //!
 //! The archive contains no times and no owners, so the same files give the same digest.
 
-use super::REGISTRY;
+use super::{ENTRYPOINT, REGISTRY};
 use crate::workspace::{self, at};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::process::Command;
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+/// What `setcap cap_sys_resource=p` stores. Kubernetes passes a capability on to a user other than root only if the
+/// program's file permits it. It is not marked as effective, so the program also starts where its container lacks it.
+const CAPABILITY: [u8; 20] = [0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// What an image is called, and how it runs.
 pub(super) struct Settings {
@@ -30,7 +35,7 @@ impl Settings {
 pub(super) fn write(root: &Path, settings: &Settings, layout: &Path, archive: &Path) -> Result<(), String> {
     workspace::empty_dir(&layout.join("blobs/sha256"))?;
     let plain = layout.join("layer");
-    tar(root, &["."], &plain)?;
+    layer(root, &plain).map_err(at(&plain))?;
     let config = config(settings, &workspace::sha256(&plain)?)?;
     workspace::run(Command::new("gzip").arg("--no-name").arg(&plain))?;
     let layer = add_blob(layout, "layer.gz", "application/vnd.oci.image.layer.v1.tar+gzip")?;
@@ -48,6 +53,37 @@ pub(super) fn write(root: &Path, settings: &Settings, layout: &Path, archive: &P
     ];
     files.iter().try_for_each(|(name, content)| workspace::write(&layout.join(name), content.to_string()))?;
     tar(layout, &[&files.map(|(name, _)| name)[..], &["blobs"]].concat(), archive)
+}
+
+fn layer(root: &Path, archive: &Path) -> io::Result<()> {
+    let mut builder = tar::Builder::new(BufWriter::new(fs::File::create(archive)?));
+    add_files(&mut builder, root, Path::new(""))?;
+    builder.into_inner()?.flush()
+}
+
+fn add_files(builder: &mut tar::Builder<impl Write>, root: &Path, dir: &Path) -> io::Result<()> {
+    let names = fs::read_dir(root.join(dir))?.map(|entry| Ok(dir.join(entry?.file_name())));
+    for name in names.collect::<io::Result<BTreeSet<_>>>()? {
+        let path = root.join(&name);
+        let (file, mut header) = (path.symlink_metadata()?, tar::Header::new_ustar());
+        header.set_metadata(&file);
+        header.set_mtime(0);
+        header.set_uid(0);
+        header.set_gid(0);
+        if file.is_symlink() {
+            builder.append_link(&mut header, &name, path.read_link()?)?;
+        } else if file.is_dir() {
+            builder.append_data(&mut header, &name, io::empty())?;
+            add_files(builder, root, &name)?;
+        } else {
+            if Path::new("/").join(&name) == Path::new(ENTRYPOINT) {
+                builder
+                    .append_pax_extensions([("SCHILY.xattr.security.capability", CAPABILITY.as_slice())])?;
+            }
+            builder.append_data(&mut header, &name, fs::File::open(&path)?)?;
+        }
+    }
+    Ok(())
 }
 
 fn config(settings: &Settings, layer_sha256: &str) -> Result<Value, String> {
@@ -92,4 +128,30 @@ fn tar(dir: &Path, names: &[&str], archive: &Path) -> Result<(), String> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--numeric-owner"]);
     workspace::run(tar.arg("--file").arg(archive).arg("--directory").arg(dir).args(names))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_layer_has_all_files_in_order_and_only_the_program_has_a_capability() {
+        let dir = std::env::temp_dir().join(format!("quoin-xtask-layer-{}", std::process::id()));
+        let (programs, archive) = (dir.join("root/usr/bin"), dir.join("layer"));
+        workspace::empty_dir(&programs).unwrap();
+        ["quoin", "rm"].iter().for_each(|name| fs::write(programs.join(name), name).unwrap());
+        std::os::unix::fs::symlink("usr/bin", dir.join("root/bin")).unwrap();
+        layer(&dir.join("root"), &archive).unwrap();
+        let listed = workspace::output(
+            Command::new("tar").args(["--xattrs", "--xattrs-include=*", "-tvvf"]).arg(&archive),
+        );
+        let listed = listed.unwrap();
+        let ends: Vec<_> = listed.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+        assert_eq!(
+            ends,
+            ["usr/bin", "usr", "usr/bin", "usr/bin/quoin", "security.capability", "usr/bin/rm"],
+            "{listed}"
+        );
+        fs::remove_dir_all(&dir).unwrap();
+    }
 }

@@ -41,6 +41,19 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end -}}
 
+{{/*
+The same for a role that write-back depends on. Takes the root and the role. A user other than root gets the capability
+through the program's file. OpenShift allows it only with the SCC that the DaemonSets have.
+*/}}
+{{- define "quoin.flusher" -}}
+{{- $values := (first .).Values -}}
+{{- $context := include "quoin.confined" . | fromYaml -}}
+{{- if and $values.ioFlusher (or (eq (last .) "gateway") (not $values.openshift.enabled)) -}}
+  {{- $_ := set $context.securityContext.capabilities "add" (list "SYS_RESOURCE") -}}
+{{- end -}}
+{{ toYaml $context }}
+{{- end -}}
+
 {{/* What the pods of both DaemonSets have. */}}
 {{- define "quoin.daemon" -}}
 {{ include "quoin.pod" (list . .Values.node) }}

@@ -97,7 +97,7 @@ spec:
             - {name: admin, containerPort: 7401}
           # A manager is ready when it has a vote and knows a leader.
           {{- include "quoin.probes" "admin" | nindent 10 }}
-          {{- include "quoin.confined" . | nindent 10 }}
+          {{- include "quoin.flusher" (list . "manager") | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /data}
             {{- if $secure }}

@@ -82,7 +82,7 @@ spec:
             - {name: admin, containerPort: 7471}
           # A mover is ready while the managers answer it, even if it cannot open a repository.
           {{- include "quoin.probes" "admin" | nindent 10 }}
-          {{- include "quoin.confined" . | nindent 10 }}
+          {{- include "quoin.flusher" (list . "mover") | nindent 10 }}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
             {{- if $secure }}

@@ -65,7 +65,7 @@ spec:
             {{- include "quoin.settings" .Values.gateway.settings | indent 12 }}
           ports: [{name: admin, containerPort: 7421}]
           {{- include "quoin.probes" "admin" | nindent 10 }}
-          {{- include "quoin.confined" . | nindent 10 }}
+          {{- include "quoin.flusher" (list . "gateway") | nindent 10 }}
           volumeMounts:
             - {name: run, mountPath: /run/quoin}
             {{- if $keys }}

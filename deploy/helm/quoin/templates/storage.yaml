@@ -93,7 +93,7 @@ spec:
             timeoutSeconds: 20
             failureThreshold: 100000000
           {{- include "quoin.probes" "admin" | nindent 10 }}
-          {{- include "quoin.confined" . | nindent 10 }}
+          {{- include "quoin.flusher" (list . "storage") | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /config, readOnly: true}
