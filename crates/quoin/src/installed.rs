@@ -20,16 +20,20 @@ use std::path::{Path, PathBuf};
 /// The notes of `quoin init` or `quoin join`.
 pub(crate) const MACHINE_FILE: &str = "machine.toml";
 
+/// Where the shipped units expect their files.
+pub(crate) const DIR: &str = "/etc/quoin";
+
 /// The directory of the files that the shipped units name.
 pub(crate) fn dir() -> PathBuf {
     let given = std::env::var_os("QUOIN_CONFIG_DIR").filter(|dir| !dir.is_empty());
-    given.map_or_else(|| "/etc/quoin".into(), PathBuf::from)
+    given.map_or_else(|| DIR.into(), PathBuf::from)
 }
 
 /// The options that matter here. A mistake in another one must not keep a command from working.
 #[derive(Deserialize)]
 struct Known {
     name: Option<Text>,
+    machine: Option<Text>,
     managers: Option<Text>,
     peers: Option<Text>,
     listen: Option<Text>,
@@ -153,6 +157,13 @@ pub(crate) fn identities(dir: &Path, managers: &[String]) -> impl Iterator<Item 
 /// The name of the gateway of `dir`, if its file can be read and has one.
 pub(crate) fn gateway_name(dir: &Path) -> Option<String> {
     Some(file::read::<Known>(&dir.join("gateway.toml")).ok()?.name?.0)
+}
+
+/// What the roles of `dir` call their machine, if they have that setting.
+pub(crate) fn machine_names(dir: &Path) -> BTreeSet<String> {
+    let name =
+        |path: PathBuf| Some(file::read_except::<Known>(&path, MoverSettings::OTHER_TABLE).ok()?.machine?.0);
+    role_files(dir).unwrap_or_default().into_iter().filter_map(name).collect()
 }
 
 /// Where the gateway of `dir` finds keys; nowhere if its file cannot be read.

@@ -17,6 +17,7 @@ mod options;
 #[cfg(test)]
 mod released;
 mod roles;
+mod systemd;
 mod transient;
 mod view;
 

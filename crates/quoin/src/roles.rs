@@ -83,7 +83,7 @@ fn warn_of_other_modes(config: &quoin_gateway_shell::Config) {
 pub(crate) fn mover(config: quoin_mover_shell::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("mover", &config.name, logging)?;
     // Writing back to a volume that is being restored reads from a mover.
-    become_flusher();
+    warn(become_flusher());
     let mut runtime = Builder::new_multi_thread();
     // Requests to repositories hash and encrypt whole packs, so they get other threads than the heartbeats.
     runtime.worker_threads(2).thread_name("mover");
@@ -108,6 +108,7 @@ pub(crate) fn csi_node(config: quoin_csi::node::Config, logging: &Logging) -> Re
 /// Serves the disks of this machine until SIGTERM.
 pub(crate) fn attach_daemon(config: quoin_attach::daemon::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("attach-daemon", &quoin_service::host::name(), logging)?;
+    warn(protect_relay());
     let ready = quoin_service::notify::ready;
     run(Builder::new_current_thread(), async |stop| {
         let replacement = Replacement::listen();
@@ -152,20 +153,33 @@ fn start_logging(role: &str, name: &str, logging: &Logging) -> Result<(), Failur
     Ok(())
 }
 
-/// For the roles that the kernel may wait for when it writes back to a volume. They have no other thread yet.
-fn become_flusher() {
-    if let Err(error) = flusher::become_one() {
-        tracing::warn!(%error, "without CAP_SYS_RESOURCE, this process may stall when the page cache is full");
-    }
-    if let Err(error) = flusher::drop_capability() {
-        tracing::warn!(%error, "cannot give up CAP_SYS_RESOURCE");
+/// For the processes that the kernel may wait for when it writes back to a volume. Call it before they have other threads.
+/// Returns what to log if that fails.
+pub(crate) fn become_flusher() -> Option<String> {
+    let refused = flusher::become_one().err().map(|error| {
+        format!("without CAP_SYS_RESOURCE, this process may stall when the page cache is full: {error}")
+    });
+    let kept = flusher::drop_capability().err();
+    refused.or(kept.map(|error| format!("cannot give up CAP_SYS_RESOURCE: {error}")))
+}
+
+/// The same for a process that serves disks. It also asks to be killed last, because it may have no unit that says so.
+pub(crate) fn protect_relay() -> Option<String> {
+    // This needs the same capability, so the next step reports its lack.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "-900");
+    become_flusher()
+}
+
+pub(crate) fn warn(warning: Option<String>) {
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
     }
 }
 
 /// Sets up logging, the protection for full memory, and the data directory.
 fn prepare(role: &str, name: &str, data_dir: &Path, logging: &Logging) -> Result<(), Failure> {
     start_logging(role, name, logging)?;
-    become_flusher();
+    warn(become_flusher());
     std::fs::create_dir_all(data_dir).map_err(|error| {
         Failure::io(format_args!("create the data directory {}", data_dir.display()), &error)
             .hint("the user that runs this role must own `data_dir`")

@@ -1,6 +1,6 @@
 //! The Debian packages, from the control files in `deploy/debian` and `deploy/proxmox/debian`.
 
-use super::{glibc, tree};
+use super::{QUICK_COMPRESSION, glibc, tree};
 use crate::workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,6 +21,7 @@ pub(crate) fn write(
     tree::write(&root.join("usr"), sources, program, "vendor-completions")?;
     // Empty: dpkg never touches what administrators put there.
     tree::make_dir(&root.join("etc/quoin"))?;
+    tree::copy_if_there(&sources.join("deploy/needrestart"), &root.join("etc/needrestart/conf.d"), 0o644)?;
     write_control(
         &root,
         &sources.join("deploy/debian"),
@@ -49,14 +50,9 @@ pub(crate) fn write_proxmox(dir: &Path, version: &str, level: u8) -> Result<Path
 
 fn build(root: &Path, file: PathBuf, level: u8) -> Result<PathBuf, String> {
     let mut dpkg = Command::new("dpkg-deb");
-    // Ubuntu's default is zstd, which Debian's dpkg reads only since Debian 12.
-    workspace::output(
-        dpkg.arg("-Zxz")
-            .arg(format!("-z{level}"))
-            .args(["--root-owner-group", "--build"])
-            .arg(root)
-            .arg(&file),
-    )?;
+    // Debian reads zstd only since Debian 12, but the tests' emulated machines unpack it several times as fast.
+    dpkg.arg(if level == QUICK_COMPRESSION { "-Zzstd" } else { "-Zxz" }).arg(format!("-z{level}"));
+    workspace::output(dpkg.args(["--root-owner-group", "--build"]).arg(root).arg(&file))?;
     Ok(file)
 }
 
@@ -64,10 +60,9 @@ fn build(root: &Path, file: PathBuf, level: u8) -> Result<PathBuf, String> {
 fn write_control(root: &Path, from: &Path, values: &[(&str, &str)]) -> Result<(), String> {
     let usage = workspace::output(Command::new("du").args(["--summarize", "--block-size=1024"]).arg(root))?;
     let into = root.join("DEBIAN");
-    for (name, mode) in [("postinst", 0o755), ("prerm", 0o755), ("postrm", 0o755), ("triggers", 0o644)] {
-        if from.join(name).exists() {
-            tree::copy(&from.join(name), &into.join(name), mode)?;
-        }
+    let scripts = ["postinst", "prerm", "postrm"].map(|name| (name, 0o755));
+    for (name, mode) in scripts.into_iter().chain([("triggers", 0o644), ("conffiles", 0o644)]) {
+        tree::copy_if_there(&from.join(name), &into.join(name), mode)?;
     }
     let control = workspace::read(&from.join("control"))?
         .replace("@ARCHITECTURE@", super::architecture()?)

@@ -41,6 +41,9 @@ pub(crate) fn write(prefix: &Path, sources: &Path, program: &Path, zsh: &str) ->
     }
     copy(&sources.join("deploy/systemd"), &prefix.join("lib/systemd/system"), 0o644)?;
     copy(&sources.join("deploy/udev"), &prefix.join("lib/udev/rules.d"), 0o644)?;
+    for (name, dir) in [("mount.quoin", "sbin"), ("quoin-fstab-generator", "lib/systemd/system-generators")] {
+        copy_if_there(&sources.join("deploy/fstab").join(name), &prefix.join(dir).join(name), 0o755)?;
+    }
     DOCUMENTS
         .iter()
         .try_for_each(|name| copy(&sources.join(name), &share.join("doc/quoin").join(name), 0o644))
@@ -48,6 +51,11 @@ pub(crate) fn write(prefix: &Path, sources: &Path, program: &Path, zsh: &str) ->
 
 pub(crate) fn make_dir(path: &Path) -> Result<(), String> {
     fs::create_dir_all(path).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// Like [`copy`], for what not all packages or releases have.
+pub(super) fn copy_if_there(from: &Path, to: &Path, mode: u32) -> Result<(), String> {
+    if from.exists() { copy(from, to, mode) } else { Ok(()) }
 }
 
 /// Copies a file, or a directory with all that is in it.
@@ -85,6 +93,8 @@ mod tests {
             "usr/bin/quoin-faults-ssh",
             "usr/bin/quoin-faults-kubectl",
             "usr/lib/ocf/resource.d/quoin/volume",
+            "usr/lib/systemd/system-generators/quoin-fstab-generator",
+            "usr/sbin/mount.quoin",
         ] {
             assert_eq!(fs::metadata(dir.join(path)).unwrap().permissions().mode() & 0o777, 0o755);
         }

@@ -233,6 +233,14 @@ impl Places {
         Some(fs::read_to_string(self.directory(device).join("dev")).ok()?.trim().to_owned())
     }
 
+    /// How many requests the device has completed, and whether others are waiting for their answers.
+    pub fn activity(&self, device: Device) -> Option<(u64, bool)> {
+        // Documentation/block/stat.rst has the fields: reads, writes, discards and flushes, and those in flight.
+        let text = fs::read_to_string(self.directory(device).join("stat")).ok()?;
+        let fields: Vec<u64> = text.split_whitespace().map_while(|field| field.parse().ok()).collect();
+        Some(([0, 4, 11, 15].iter().filter_map(|at| fields.get(*at)).sum(), *fields.get(8)? > 0))
+    }
+
     /// The process that serves a volume, or is about to.
     pub fn server(&self, volume: &str) -> Option<u32> {
         lock::holder(&self.run, volume)

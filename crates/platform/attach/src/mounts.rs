@@ -4,7 +4,7 @@
 
 use crate::Error;
 use crate::device::Device;
-use rustix::fs::CWD;
+use rustix::fs::{CWD, Dir, IFlags, Mode, OFlags};
 use rustix::mount::{self, MoveMountFlags, OpenTreeFlags, UnmountFlags};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,8 +16,10 @@ pub struct Mount {
     pub point: PathBuf,
     /// The type of the filesystem.
     pub filesystem: String,
-    id: u64,
-    parent: u64,
+    pub(crate) id: u64,
+    pub(crate) parent: u64,
+    /// What `mount` was given, such as the device's path.
+    pub(crate) source: String,
     /// The filesystem's device, `major:minor`.
     number: String,
     /// What is mounted, as a path within the filesystem.
@@ -38,7 +40,8 @@ impl Mount {
             point: unescaped(own.next()?).into(),
             options: own.next()?.to_owned(),
             filesystem: common.next()?.to_owned(),
-            filesystem_options: common.nth(1)?.to_owned(),
+            source: unescaped(common.next()?),
+            filesystem_options: common.next()?.to_owned(),
         })
     }
 
@@ -159,8 +162,29 @@ pub fn unmount(point: &Path, lazy: bool) -> Result<(), Error> {
     })
 }
 
+/// Forbids or allows new files in the directory that a mount covers, even for root, as `chattr +i` does. Returns whether
+/// that directory is empty: what is in it already stays writable.
+///
+/// # Errors
+///
+/// Its filesystem has no such flag, or cannot be written.
+pub fn seal(point: &Path, is_sealed: bool) -> io::Result<bool> {
+    let (parent, name) = point.parent().zip(point.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    // A copy of the parent's mount has none of the mounts below it.
+    let bare =
+        mount::open_tree(CWD, parent, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let directory = rustix::fs::openat(&bare, name, flags, Mode::empty())?;
+    let mut flags = rustix::fs::ioctl_getflags(&directory)?;
+    flags.set(IFlags::IMMUTABLE, is_sealed);
+    rustix::fs::ioctl_setflags(&directory, flags)?;
+    rustix::fs::fsync(&directory)?;
+    // The first two are `.` and `..`.
+    Ok(Dir::read_from(&directory)?.nth(2).is_none())
+}
+
 /// Decodes `\040` and the like, which stand for characters that would end a field.
-fn unescaped(field: &str) -> String {
+pub fn unescaped(field: &str) -> String {
     let mut parts = field.split('\\');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -81,18 +81,23 @@ pub struct Session {
 
 impl Session {
     /// Like [`Session::attach`], but tries again while the error may be temporary ([`Error::is_transient`]), until
-    /// `patience` has passed. An attempt is never interrupted, because that could leave a disk behind.
+    /// `patience` has passed or `is_wanted` says no. An attempt is never interrupted, because that could leave a disk
+    /// behind.
     ///
     /// # Errors
     ///
     /// Those of [`Session::attach`].
-    pub async fn attach_when_possible(options: &Options, patience: Duration) -> Result<Self, Error> {
+    pub async fn attach_when_possible(
+        options: &Options,
+        patience: Duration,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Self, Error> {
         let end = since_boot().saturating_add(patience);
         let mut retry = RETRY;
         let mut logged_at = None;
         loop {
             let error = match Self::attach(options).await {
-                Err(error) if error.is_transient() && since_boot() < end => error,
+                Err(error) if error.is_transient() && since_boot() < end && is_wanted() => error,
                 done => return done,
             };
             let now = since_boot();
@@ -157,7 +162,11 @@ impl Session {
 
     /// Takes over a device without waiting for its gateway. If the device turns out to have lost its volume, its
     /// requests fail.
-    pub(crate) async fn resume(existing: &Attached) -> Result<Self, Error> {
+    ///
+    /// # Errors
+    ///
+    /// [`Error::AttachedHere`], or the kernel refuses.
+    pub async fn resume(existing: &Attached) -> Result<Self, Error> {
         let (places, mut control) = (Places::default(), Control::open()?);
         let lock = lock_volume(&places, &existing.backend.volume)?;
         let (name, count) = (connection_name()?, existing.connections.max(1) as usize);
@@ -225,13 +234,19 @@ impl Session {
     }
 
     /// Serves requests until somebody detaches the device. When `stop` is cancelled, it detaches the device if nobody
-    /// uses it, and otherwise leaves it to the next session.
+    /// uses it, and otherwise leaves it to the next session. After `hand_over`, it always leaves it.
     // In a box, so that this crate compiles the code. Otherwise every program that awaits it would.
-    pub fn run(self, stop: CancellationToken) -> Pin<Box<dyn Future<Output = Ended>>> {
+    pub fn run(
+        self,
+        stop: CancellationToken,
+        hand_over: CancellationToken,
+    ) -> Pin<Box<dyn Future<Output = Ended>>> {
         let (device, control) = (self.device, self.sockets.control.clone());
         let backend = self.sockets.backend.clone();
         Box::pin(self.run_until(async move {
-            stop.cancelled().await;
+            if hand_over.run_until_cancelled(stop.cancelled()).await.is_none() {
+                return;
+            }
             match detach_if_free(device, backend, control).await {
                 Ok(()) => std::future::pending().await,
                 Err(error) => tracing::warn!(%error, "leaving the device to the next session"),
@@ -239,15 +254,9 @@ impl Session {
         }))
     }
 
-    /// Like [`Session::run`], but always leaves the device to the next session.
-    pub(crate) fn run_and_hand_over(self, stop: CancellationToken) -> Pin<Box<dyn Future<Output = Ended>>> {
-        Box::pin(self.run_until(stop.cancelled_owned()))
-    }
-
     /// Serves requests until the device is detached, or `leave` returns.
     async fn run_until(self, leave: impl Future<Output = ()>) -> Ended {
         let Self { device, backend, busy_poll, shared, sockets, links, _lock, .. } = self;
-        protect();
         let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
         for (link, upstream) in links {
             tasks.spawn_local_on(link.run(upstream, sockets.clone()), &local);
@@ -323,17 +332,6 @@ async fn follow_size(shared: Rc<Shared>, sockets: Rc<Renewal>) {
     }
 }
 
-/// When memory is short, the kernel writes back to the device through this process. So this process must neither be
-/// killed for its memory, nor wait for memory that only this write-back will free. Without the permission for that, it
-/// continues unprotected.
-fn protect() {
-    let killed_last = fs::write("/proc/self/oom_score_adj", "-900");
-    let flusher = quoin_service::flusher::become_one();
-    if killed_last.is_err() || flusher.is_err() {
-        tracing::warn!("without CAP_SYS_RESOURCE, this process may stall or be killed when memory is short");
-    }
-}
-
 /// The name of the device's first connection while this process serves it.
 pub(crate) fn connection_name() -> Result<ConnectionName, Error> {
     let boot = clock::boot_id().map_err(Error::io("read the kernel's boot id"))?;
@@ -384,6 +382,15 @@ fn end(device: Device, backend: &str, control: &mut Control, force: bool) -> Res
         device.sync().map_err(Error::io(format!("write back the cache of {device}")))?;
     }
     kernel::disconnect(control, &Places::default(), device, backend)
+}
+
+/// Makes all requests to a device fail, even if it is in use. It is gone once nothing has it open.
+///
+/// # Errors
+///
+/// Those of the kernel.
+pub fn disconnect(disk: &Attached) -> Result<(), Error> {
+    end(disk.device, &disk.backend.to_string(), &mut Control::open()?, true)
 }
 
 /// Detaches a device, and waits until it is gone. With `force`, even if it is in use, and then data that is cached but

@@ -3,6 +3,7 @@
 
 use super::warn;
 use crate::failure::{Failure, Kind};
+use crate::systemd::{self, systemctl};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -58,7 +59,7 @@ pub(super) struct Unit {
 impl Unit {
     /// The unit that starts a role with this file.
     pub(super) fn with_config(file: &Path) -> Option<Self> {
-        let file = std::path::absolute(file).ok().filter(|_| Path::new("/run/systemd/system").exists())?;
+        let file = std::path::absolute(file).ok().filter(|_| systemd::is_running())?;
         let role = file.file_stem()?.to_str()?;
         let disk = role.strip_prefix("storage-node-");
         let name = match disk {
@@ -191,11 +192,6 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Vec<String> {
     kept
 }
 
-fn systemctl(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("systemctl").args(arguments).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,7 +205,8 @@ mod tests {
         assert!(unit.values("AssertPathIsMountPoint").is_empty());
         assert_eq!(
             unit.properties().join("; "),
-            "User=quoin; Group=quoin; CapabilityBoundingSet=; ProtectSystem=strict; ProtectHome=yes; PrivateTmp=yes; \
+            "User=quoin; Group=quoin; CapabilityBoundingSet=CAP_SYS_RESOURCE; AmbientCapabilities=CAP_SYS_RESOURCE; \
+             ProtectSystem=strict; ProtectHome=yes; PrivateTmp=yes; \
              ReadWritePaths=/a /sdb; ReadWritePaths=-/var/lib/quoin/sdb; ReadWritePaths=-/run/quoin/local"
         );
     }

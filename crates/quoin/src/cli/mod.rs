@@ -113,6 +113,9 @@ pub(crate) enum Command {
     /// Write a manual page for each command
     #[command(hide = true)]
     ManPages(command::man_pages::ManPagesArgs),
+    /// While this machine shuts down, unmount its volumes and wait for the machines that need it
+    #[command(name = command::shutdown::COMMAND, hide = true)]
+    BeforeShutdown(command::shutdown::ShutdownArgs),
 }
 
 /// The output format.

@@ -27,6 +27,7 @@ pub(crate) mod node;
 pub(crate) mod policy;
 pub(crate) mod quota;
 mod results;
+pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 pub(crate) mod standby;
 pub(crate) mod status;
@@ -83,6 +84,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Csi(command) => csi::run(command, matches),
         Command::Completions(args) => completions::run(&args),
         Command::ManPages(args) => man_pages::run(&args),
+        Command::BeforeShutdown(args) => block_on(shutdown::run(&args)),
     }
 }
 

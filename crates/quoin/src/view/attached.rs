@@ -3,7 +3,7 @@
 use crate::units::size::Size;
 use crate::view::table;
 use quoin_attach::device::{self, Places};
-use quoin_attach::{Mark, State, Users};
+use quoin_attach::{Mark, Stack, State, Users};
 use serde::Serialize;
 
 /// A volume that is a disk of this machine: the JSON of `attach` and `devices`.
@@ -21,6 +21,7 @@ pub(crate) struct Attached {
     state: &'static str,
     in_use: bool,
     opaque: bool,
+    swap: bool,
 }
 
 impl Attached {
@@ -39,6 +40,7 @@ impl Attached {
             state: state(attached),
             in_use: users.have(attached),
             opaque: places.is_marked(attached.device, Mark::Opaque),
+            swap: Stack::has_swap(&places, attached.device),
         }
     }
 }

@@ -234,7 +234,7 @@ impl Daemon {
             let _span = tracing::info_span!("disk", %device).entered();
             tracing::info!(backend, is_new = session.is_new(), "attached");
             let _ = report.send(Ok((device, backend, monitor)));
-            let ended = session.run_and_hand_over(stop).await;
+            let ended = session.run(CancellationToken::new(), stop).await;
             tracing::info!(?ended, "no longer served");
         };
         let thread = std::thread::Builder::new().name("disk".to_owned()).spawn(move || {

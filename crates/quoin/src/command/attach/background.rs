@@ -2,12 +2,14 @@
 //! be.
 //!
 //! It is the same binary with `--background`. It reports the result in one line of JSON on its standard output, and
-//! logs to a file. Where `quoin attach-daemon` runs, that serves the disk instead.
+//! logs to a file. Where `quoin attach-daemon` runs, that serves the disk instead. Otherwise, under systemd, the process
+//! gets a [`unit`](super::unit).
 
 use super::error::failure;
 use super::options::DiskArgs;
+use super::unit;
 use crate::failure::{Failure, Kind};
-use quoin_attach::device::Places;
+use quoin_attach::device::{Attached, Backend, Places};
 use quoin_attach::{Session, daemon};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -23,13 +25,33 @@ const LOG: &str = "/run/quoin/attach.log";
 /// The result of attaching.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Outcome {
+pub(super) enum Outcome {
     Attached { device: String },
     Failed { kind: Kind, message: String, hint: Option<String> },
 }
 
+impl Outcome {
+    /// The line with which the process reports its result.
+    pub(super) fn line<T>(result: &Result<(Session, T), Failure>) -> String {
+        let outcome = match result.as_ref().map_err(Failure::clone) {
+            Ok((session, _)) => Self::Attached { device: session.device().to_string() },
+            Err(Failure { kind, message, hint }) => Self::Failed { kind, message, hint },
+        };
+        serde_json::to_string(&outcome).expect("an outcome has string keys only") + "\n"
+    }
+
+    /// The disk or the failure in such a line.
+    pub(super) fn read(line: &str) -> Option<Result<String, Failure>> {
+        Some(match serde_json::from_str(line).ok()? {
+            Self::Attached { device } => Ok(device),
+            Self::Failed { kind, message, hint } => Err(Failure { kind, message, hint }),
+        })
+    }
+}
+
 /// Starts the process and waits until the disk is attached. Returns the disk.
 pub(crate) async fn start(how: &DiskArgs, volume: &str) -> Result<String, Failure> {
+    let has_systemd = unit::prepare();
     if how.require_daemon {
         return super::daemon::attach(&how.options(volume)?, how.wait).await;
     }
@@ -37,7 +59,16 @@ pub(crate) async fn start(how: &DiskArgs, volume: &str) -> Result<String, Failur
     if let Ok(device) = daemon::attach(&how.options(volume)?).await {
         return Ok(device.to_string());
     }
+    if has_systemd && let Some(device) = unit::start(volume, &how.arguments(volume)?).await? {
+        return Ok(device);
+    }
     Ok(spawn(how.arguments(volume)?, Stdio::null()).await?.0)
+}
+
+/// Starts a process for a disk that has lost its own.
+pub(crate) async fn take_over(disk: Attached) -> Result<(), Failure> {
+    let Backend { volume, gateway, .. } = disk.backend;
+    spawn(vec![volume, format!("--gateway={gateway}")], Stdio::null()).await.map(drop)
 }
 
 /// A disk that is detached at the latest when this process ends, even by SIGKILL, and even if it is in use.
@@ -81,12 +112,11 @@ async fn spawn(arguments: Vec<String>, stdin: Stdio) -> Result<(String, Child), 
         .read_line(&mut line)
         .await
         .map_err(|error| Failure::io("read from the process that serves the disk", &error))?;
-    match serde_json::from_str(&line) {
-        Ok(Outcome::Attached { device }) => Ok((device, child)),
-        Ok(Outcome::Failed { kind, message, hint }) => Err(Failure { kind, message, hint }),
-        Err(_) => Err(Failure::failed("the process that serves the disk exited without reporting an error")
-            .hint(format!("its log is {LOG}"))),
-    }
+    let device = Outcome::read(&line).ok_or_else(|| {
+        Failure::failed("the process that serves the disk exited without reporting an error")
+            .hint(format!("its log is {LOG}"))
+    })??;
+    Ok((device, child))
 }
 
 /// Runs as that process: attaches the disk, and reports the result.
@@ -96,16 +126,10 @@ pub(super) async fn report_on(
     // Leave the terminal, because its hang-up and its Ctrl-C are not meant for this process. This fails only for a
     // process that already leads a group, and that has no terminal to lose.
     let _ = rustix::process::setsid();
-    let (session, stop) = match attach.await {
-        Ok(attached) => attached,
-        Err(failure) => {
-            let Failure { kind, message, hint } = failure.clone();
-            report(&Outcome::Failed { kind, message, hint });
-            return Err(failure);
-        }
-    };
-    report(&Outcome::Attached { device: session.device().to_string() });
-    Ok((session, stop))
+    let attached = attach.await;
+    // The caller may have gone; the disk stays.
+    let _ = crate::view::print(&Outcome::line(&attached));
+    attached
 }
 
 /// Serves a [`TiedDisk`].
@@ -123,15 +147,9 @@ pub(super) async fn serve_tied(
     };
     // Detaching waits for the session, so that ends first.
     tokio::select! {
-        _ = session.run(CancellationToken::new()) => Ok(()),
+        _ = session.run(CancellationToken::new(), CancellationToken::new()) => Ok(()),
         result = detach => result,
     }
-}
-
-fn report(outcome: &Outcome) {
-    let line = serde_json::to_string(outcome).expect("an outcome has string keys only");
-    // The caller may have gone; the disk stays.
-    let _ = crate::view::print(&format!("{line}\n"));
 }
 
 fn open_log() -> Result<fs::File, Failure> {

@@ -3,14 +3,16 @@
 use super::error::failure;
 use super::options::DiskArgs;
 use super::publication::PublicationArgs;
-use super::{background, devices, publish};
+use super::{background, devices, publish, unit};
 use crate::cli::Output;
 use crate::command::wait::time_limit;
 use crate::failure::{Failure, Kind};
+use crate::roles;
 use crate::view::{Report, attached};
 use clap::Args;
 use quoin_attach::{Ended, Session, Users};
 use quoin_service::logging::{self, LogFormat};
+use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
 
 #[derive(Clone, Debug, Args)]
@@ -39,15 +41,24 @@ pub(crate) struct AttachArgs {
     /// As that process, detach the disk by force when standard input ends
     #[arg(long, hide = true, requires = "background")]
     tied: bool,
+    /// Run as this unit of systemd
+    #[arg(long, hide = true, value_name = "NAME", requires = "foreground")]
+    unit: Option<String>,
+    /// In a unit that `quoin attach` has created, report the result in this file
+    #[arg(long, hide = true, value_name = "FILE", requires = "unit")]
+    pub(super) report_to: Option<PathBuf>,
 }
 
 pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
+    if let Some(name) = &args.unit {
+        return unit::serve(&args, name).await;
+    }
     if args.background {
-        let (session, stop) = background::report_on(attach(&args)).await?;
+        let (session, stop) = background::report_on(attach(&args, &|| true)).await?;
         return if args.tied {
             background::serve_tied(session, stop, &args.volume).await
         } else {
-            serve(session, stop).await
+            serve(session, stop, CancellationToken::new()).await
         };
     }
     if !args.foreground {
@@ -57,31 +68,32 @@ pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
         };
         return report(&args.volume, &format!("attached {} as {device}\n", args.volume))?.print(args.output);
     }
-    let (session, stop) = attach(&args).await?;
+    let (session, stop) = attach(&args, &|| true).await?;
     let verb = if session.is_new() { "attached" } else { "took over" };
     let text = format!("{verb} {} as {}; Ctrl-C detaches it\n", args.volume, session.device());
     // The disk is attached and served, even if nobody reads this.
     let _ = report(&args.volume, &text).and_then(|report| report.print(args.output));
     quoin_service::notify::ready();
-    serve(session, stop).await
+    serve(session, stop, CancellationToken::new()).await
 }
 
 /// Attaches the disk, and handles signals from then on: whoever hears that it is attached may send one at once. Before
 /// that, a signal simply ends the process, which may be waiting for a gateway.
-async fn attach(args: &AttachArgs) -> Result<(Session, CancellationToken), Failure> {
+pub(super) async fn attach(
+    args: &AttachArgs,
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<(Session, CancellationToken), Failure> {
     let options = args.how.options(&args.volume)?;
-    let log = || {
-        let started = logging::init("attach", &args.volume, LogFormat::Text, None);
-        started.map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))
-    };
+    let warning = roles::protect_relay();
+    let log = || start_logging(args).map(|()| roles::warn(warning.clone()));
     let attached = if let Some(time) = args.how.wait {
         log()?;
-        Session::attach_when_possible(&options, time_limit(time)).await.map_err(|error| {
-            match error.is_transient() {
+        Session::attach_when_possible(&options, time_limit(time), is_wanted).await.map_err(
+            |error| match error.is_transient() {
                 true => Failure { kind: Kind::Unavailable, ..failure(&error) },
                 false => failure(&error),
-            }
-        })
+            },
+        )
     } else {
         Session::attach(&options).await.map_err(|error| failure(&error))
     };
@@ -95,10 +107,20 @@ async fn attach(args: &AttachArgs) -> Result<(Session, CancellationToken), Failu
     Ok((session, stop))
 }
 
-/// Serves the disk until it is detached.
-async fn serve(session: Session, stop: CancellationToken) -> Result<(), Failure> {
+pub(super) fn start_logging(args: &AttachArgs) -> Result<(), Failure> {
+    let started = logging::init("attach", &args.volume, LogFormat::Text, None);
+    started.map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))
+}
+
+/// Serves the disk until it is detached, or left to another process.
+pub(super) async fn serve(
+    session: Session,
+    stop: CancellationToken,
+    hand_over: CancellationToken,
+) -> Result<(), Failure> {
     let device = session.device();
-    match session.run(stop).await {
+    match session.run(stop, hand_over.clone()).await {
+        Ended::LeftInUse if hand_over.is_cancelled() => Ok(()),
         Ended::Detached => {
             tracing::info!(%device, "detached");
             Ok(())

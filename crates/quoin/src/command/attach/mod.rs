@@ -7,12 +7,15 @@ mod devices;
 mod disk;
 pub(super) mod error;
 mod freeze;
+mod helper;
 mod mount;
 mod options;
+mod permanent;
 mod publication;
 mod publish;
 pub(super) mod temporary;
 mod umount;
+mod unit;
 
 pub(super) use options::GatewayFlag;
 
@@ -37,6 +40,9 @@ pub(crate) enum Command {
     /// Freeze a disk's filesystem for a snapshot
     #[command(name = quoin_attach::freeze::child::COMMAND, hide = true)]
     Freeze(freeze::FreezeArgs),
+    /// Mount a line of /etc/fstab with the type `quoin`
+    #[command(hide = true)]
+    MountHelper(helper::HelperArgs),
 }
 
 /// `matches` are those of the command.
@@ -49,5 +55,6 @@ pub(super) fn run(command: Command, matches: &ArgMatches) -> Result<(), Failure>
         Command::Umount(args) => block_on(umount::run(&args))?.print(args.output),
         Command::AttachDaemon(args) => daemon::run(args, matches),
         Command::Freeze(args) => freeze::run(args),
+        Command::MountHelper(args) => block_on(helper::run(&args)),
     }
 }

@@ -4,7 +4,7 @@
 use super::options::DiskArgs;
 use super::publication::{WAIT_DEFAULT, keep_trying};
 use super::temporary::{self, ManagerArgs};
-use super::{background, devices, error};
+use super::{background, devices, error, permanent};
 use crate::cli::Output;
 use crate::command::volume::lookup;
 use crate::command::wait::Deadline;
@@ -16,6 +16,7 @@ use quoin_attach::filesystem::{self, Kind, Plan, Refusal};
 use quoin_attach::{Error, Probe, Tools};
 use quoin_gateway::nbd::SHARED_SUFFIX;
 use quoin_nbd::client::OpenError;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -36,14 +37,41 @@ pub(crate) struct MountArgs {
     /// The filesystem to create if the volume is empty, and to expect if it is not [default: create ext4, accept any]
     #[arg(long, value_name = "ext4|xfs")]
     fs: Option<Kind>,
+    /// Also mount it at every boot, with a line in /etc/fstab. It may be mounted already
+    #[arg(long)]
+    permanent: bool,
     #[command(flatten)]
-    how: DiskArgs,
+    pub(super) how: DiskArgs,
     #[command(flatten)]
     managers: ManagerArgs,
+    /// The filesystem's options, if this carries out a line of `/etc/fstab`.
+    #[arg(skip)]
+    pub(super) from_fstab: Option<Vec<String>>,
+}
+
+/// How a disk is mounted.
+struct Mounting {
+    /// The volume or snapshot that the user has named.
+    name: String,
+    directory: PathBuf,
+    wanted: Option<Kind>,
+    read_only: bool,
+    from_fstab: Option<Vec<String>>,
+    /// Whether to succeed if it is mounted there already.
+    is_repeatable: bool,
 }
 
 pub(crate) async fn run(args: &MountArgs) -> Result<Report, Failure> {
-    let is_new = std::fs::create_dir(&args.directory).is_ok();
+    let is_new = match std::fs::create_dir(&args.directory) {
+        Ok(()) => true,
+        Err(error) if matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => false,
+        Err(error)
+            if error.kind() == ErrorKind::PermissionDenied && !rustix::process::geteuid().is_root() =>
+        {
+            return Err(error::failure(&Error::NotPermitted));
+        }
+        Err(error) => return Err(Failure::io(format!("create {}", args.directory.display()), &error)),
+    };
     let mounted = mount_on_directory(args).await;
     if is_new && mounted.is_err() {
         // Programs must not take an empty directory for the volume. Report only the first failure.
@@ -57,6 +85,9 @@ async fn mount_on_directory(args: &MountArgs) -> Result<Report, Failure> {
     let directory = args.directory.canonicalize().ok().filter(|path| path.is_dir()).ok_or_else(|| {
         Failure::not_found(format!("{} is not a directory", args.directory.display())).hint("create it first")
     })?;
+    if args.permanent {
+        return mount_permanently(args, &directory).await;
+    }
     let Some((volume, snapshot)) = args.volume.split_once('@') else {
         return attach_and_mount(args, &args.volume, &args.how, &directory).await;
     };
@@ -70,6 +101,18 @@ async fn mount_on_directory(args: &MountArgs) -> Result<Report, Failure> {
         let _ = temporary::delete(&client, clone.reference()).await;
     }
     mounted
+}
+
+async fn mount_permanently(args: &MountArgs, directory: &Path) -> Result<Report, Failure> {
+    let mut flags = args.how.lasting_arguments(&args.volume)?;
+    flags.extend(args.fs.map(|kind| format!("--fs={kind}")));
+    let entry = permanent::plan(&args.volume, directory, &flags)?;
+    let report = attach_and_mount(args, &args.volume, &args.how, directory).await?;
+    permanent::add(directory, entry.as_ref()).map_err(|cause| Failure {
+        message: format!("{} is mounted, but not permanently: {}", args.volume, cause.message),
+        ..cause
+    })?;
+    Ok(report)
 }
 
 /// `volume` is the one that the user has named, or the clone of that snapshot.
@@ -86,22 +129,26 @@ async fn attach_and_mount(
         background::start(how, volume).await?;
     }
     let attached = devices::named(volume)?;
-    let mounting = {
-        let (attached, name, directory) = (attached.clone(), args.volume.clone(), directory.to_owned());
-        let (wanted, read_only) = (args.fs, how.read_only || attached.read_only || volume != args.volume);
-        move || mount(&attached, &name, &directory, wanted, read_only)
+    let mounting = Mounting {
+        name: args.volume.clone(),
+        directory: directory.to_owned(),
+        wanted: args.fs,
+        read_only: how.read_only || attached.read_only || volume != args.volume,
+        from_fstab: args.from_fstab.clone(),
+        is_repeatable: args.permanent || args.from_fstab.is_some(),
     };
     let mounted = async {
         // A server that names no attachment has no shared volumes.
         if !is_checked && attached.backend.origin.is_some() {
             check_at_gateway(&attached, how).await?;
         }
-        let done = tokio::task::spawn_blocking(mounting).await;
+        let disk = attached.clone();
+        let done = tokio::task::spawn_blocking(move || mount(&disk, &mounting)).await;
         done.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     };
     let mounted = mounted.await;
     match mounted {
-        Ok((kind, formatted)) => Ok(report(&attached, &args.volume, directory, &kind, formatted)),
+        Ok((kind, formatted)) => Ok(report(&attached, args, directory, &kind, formatted)),
         Err(failure) => {
             if former.is_none() {
                 // Report only the first failure.
@@ -152,42 +199,56 @@ fn refused_as_shared(name: &str) -> Failure {
 }
 
 /// Returns the filesystem, and whether it was created.
-fn mount(
-    attached: &Attached,
-    name: &str,
-    directory: &Path,
-    wanted: Option<Kind>,
-    read_only: bool,
-) -> Result<(String, bool), Failure> {
-    let device = attached.device.path();
+fn mount(attached: &Attached, how: &Mounting) -> Result<(String, bool), Failure> {
+    let (device, volume) = (attached.device.path(), &attached.backend.volume);
     let failure = |cause| error::failure(&cause);
-    let tools = Tools::lock(&Places::default().run, &attached.backend.volume).map_err(failure)?;
+    let tools = Tools::lock(&Places::default().run, volume).map_err(failure)?;
     let content = filesystem::look(&device).map_err(failure)?;
-    let plan =
-        filesystem::plan(&content, wanted, read_only).map_err(|refusal| refused(attached, name, &refusal))?;
-    let (kind, formatted) = match plan {
+    let plan = filesystem::plan(&content, how.wanted, how.read_only);
+    let (kind, formatted) = match plan.map_err(|refusal| refused(attached, &how.name, &refusal))? {
         Plan::Mount(kind) => (kind, false),
+        // A database would start afresh, and nobody might notice.
+        Plan::Format(_) if how.from_fstab.is_some() => {
+            return Err(Failure::failed(format!("cannot mount volume {volume}: it is empty")).hint(format!(
+                "if it is new, `quoin mount {volume} {}` creates a filesystem",
+                how.directory.display()
+            )));
+        }
         Plan::Format(kind) => {
             tools.format(&device, kind, false).map_err(failure)?;
             (kind.to_string(), true)
         }
     };
-    tools.mount(&device, &kind, directory, read_only, &[]).map_err(failure)?;
+    if how.is_repeatable && attached.mounted_at.contains(&how.directory) {
+        return Ok((kind, false));
+    }
+    if how.from_fstab.is_some() && !how.read_only && attached.mounted_at.is_empty() {
+        tools.check(&device, &kind).map_err(failure)?;
+    }
+    let options = how.from_fstab.as_deref().unwrap_or_default();
+    tools.mount(&device, &kind, &how.directory, how.read_only, options).map_err(failure)?;
     Ok((kind, formatted))
 }
 
-fn report(attached: &Attached, name: &str, directory: &Path, kind: &str, formatted: bool) -> Report {
-    let (volume, device) = (&attached.backend.volume, attached.device);
-    let made = if formatted { "a new " } else { "" };
+fn report(attached: &Attached, args: &MountArgs, directory: &Path, kind: &str, formatted: bool) -> Report {
+    let (name, volume, device) = (&args.volume, &attached.backend.volume, attached.device);
+    let (made, directory) = (if formatted { "a new " } else { "" }, directory.display());
     let json = serde_json::json!({
         "volume": volume,
         "device": device.to_string(),
-        "directory": directory.display().to_string(),
+        "directory": directory.to_string(),
         "filesystem": kind,
         "formatted": formatted,
         "snapshot": (name != volume).then_some(name),
+        "permanent": args.permanent,
     });
-    Report::new(format!("mounted {name} ({made}{kind} on {device}) on {}\n", directory.display()), json)
+    let mut text = format!("mounted {name} ({made}{kind} on {device}) on {directory}\n");
+    if args.permanent {
+        text += &format!(
+            "every boot mounts it again; a service waits for it with RequiresMountsFor={directory}\n"
+        );
+    }
+    Report::new(text, json)
 }
 
 fn refused(attached: &Attached, name: &str, refusal: &Refusal) -> Failure {

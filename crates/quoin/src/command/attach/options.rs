@@ -7,7 +7,7 @@ use crate::options::value::{GatewayAddress, Value};
 use crate::options::{BUSY_POLL_MAX, BUSY_POLL_RULE};
 use crate::units::duration::Period;
 use crate::units::size::Size;
-use clap::Args;
+use clap::{Args, FromArgMatches};
 use quoin_attach::Options;
 use quoin_attach::device::Device;
 use std::path::Path;
@@ -128,6 +128,16 @@ impl DiskArgs {
             None => "--wait".to_owned(),
         }));
         Ok(arguments)
+    }
+
+    /// Those of them that `quoin mount` needs at boot, where it has no variables and no dev cluster.
+    pub(super) fn lasting_arguments(&self, volume: &str) -> Result<Vec<String>, Failure> {
+        let command = Self::augment_args(clap::Command::new("mount")).mut_args(|flag| flag.env(None));
+        let mut usual = Self::from_arg_matches(&command.try_get_matches_from(["mount"])?)?;
+        usual.gateway.gateway = Some(gateway(None, Path::new(""), Path::new(installed::DIR))?);
+        usual.wait = self.wait;
+        let usual = usual.arguments(volume)?;
+        Ok(self.arguments(volume)?.into_iter().filter(|argument| !usual.contains(argument)).collect())
     }
 }
 

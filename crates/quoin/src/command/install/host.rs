@@ -47,7 +47,7 @@ impl Host {
         if !rustix::process::geteuid().is_root() {
             return Err(Failure::failed("only root can set up this machine").hint("run it with sudo"));
         }
-        if !Path::new("/run/systemd/system").is_dir() {
+        if !crate::systemd::is_running() {
             return Err(Failure::failed("this command needs systemd, which does not run here")
                 .hint("deploy/README.md has the steps without it; `quoin dev` runs a cluster for a trial"));
         }
@@ -180,7 +180,7 @@ fn id_of_quoin(flag: &str) -> Result<u32, Failure> {
 }
 
 /// Runs a program, also in a dry run, and returns what it prints.
-pub(super) fn output_of(program: &str, arguments: &[&str]) -> Result<String, Failure> {
+pub(crate) fn output_of(program: &str, arguments: &[&str]) -> Result<String, Failure> {
     let output = system(program).args(arguments).output().map_err(cannot("run", Path::new(program)))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

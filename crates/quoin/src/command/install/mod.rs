@@ -6,6 +6,7 @@
 
 mod address;
 pub(crate) mod disk;
+pub(crate) mod fstab;
 mod host;
 pub(crate) mod init;
 pub(crate) mod join;
@@ -19,12 +20,14 @@ mod roles;
 mod service;
 mod settings;
 
+pub(crate) use host::output_of;
+
 use crate::options::value::{MemberName, Name, Value};
 use crate::units::duration::Period;
 use clap::Args;
 
 /// Where the units expect their files, whatever `QUOIN_CONFIG_DIR` says.
-const CONFIG_DIR: &str = "/etc/quoin";
+const CONFIG_DIR: &str = crate::installed::DIR;
 /// Where the units may write.
 const STATE_DIR: &str = "/var/lib/quoin";
 

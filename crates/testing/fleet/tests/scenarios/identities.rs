@@ -146,6 +146,7 @@ fn a_forgotten_gateway_is_named_for_as_long_as_it_tries_to_come_back() {
     };
     fleet.gateways[0].life = Life::Dead;
     forget(&mut fleet);
+    fleet.until(MINUTE, is_healthy);
     // A command on its machine may use its identity, as `quoin leave` does.
     look(&mut fleet, "gateway/gateway-1").unwrap_err();
     assert_never_says(&fleet, "was revoked;");

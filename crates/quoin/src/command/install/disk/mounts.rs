@@ -1,13 +1,13 @@
 //! Mounts disks through `/etc/fstab`, where their nodes' units find them.
 
-use crate::command::install::host::{self, Host, cannot};
+use crate::command::install::fstab::{self, Entry};
+use crate::command::install::host::{Host, cannot};
 use crate::command::install::record::Disk;
 use crate::command::install::service::Service;
 use crate::failure::Failure;
 use quoin_attach::mounts::Table;
 use std::path::{Path, PathBuf};
 
-const FSTAB: &str = "/etc/fstab";
 /// The type of a directory's entry.
 pub(super) const BIND: &str = "none";
 
@@ -20,22 +20,18 @@ pub(super) fn table() -> Result<Table, Failure> {
     Table::read(path).map_err(cannot("read", path))
 }
 
-fn fstab() -> Result<String, Failure> {
-    Ok(host::read(Path::new(FSTAB))?.unwrap_or_default())
-}
-
 /// Whether fstab mounts anything for a disk of this name.
 pub(super) fn is_listed(name: &str) -> Result<bool, Failure> {
-    Ok(fstab()?.lines().any(|line| is_for(line, name)))
+    Ok(fstab::at(&point(name))?.is_some())
 }
 
 /// Mounts a disk, now and at every boot.
 pub(super) fn add(host: &Host, disk: &Disk) -> Result<(), Failure> {
     if let Some(line) = entry(disk)
         && !is_listed(&disk.name)?
-        && host.step(format!("add to {FSTAB}: {line}"))
+        && host.step(format!("add to {}: {line}", fstab::PATH))
     {
-        host::replace(Path::new(FSTAB), &with(&fstab()?, &line))?;
+        fstab::add(&line)?;
     }
     let point = point(&disk.name);
     if table()?.at(&point).is_none() {
@@ -54,37 +50,27 @@ pub(in crate::command::install) fn remove(host: &Host, disk: &Disk) -> Result<()
     if table()?.at(&point).is_some() {
         host.run("umount", &[&point.to_string_lossy()])?;
     }
-    if is_listed(&disk.name)? && host.step(format!("remove {} from {FSTAB}", point.display())) {
-        host::replace(Path::new(FSTAB), &without(&fstab()?, &disk.name))?;
+    if is_listed(&disk.name)? && host.step(format!("remove {} from {}", point.display(), fstab::PATH)) {
+        fstab::remove(&point)?;
     }
     host.run("systemctl", &["daemon-reload"])
 }
 
 /// With `nofail`, the machine boots without the disk. Its gateway starts after its nodes, so the wait is limited, too.
-fn entry(disk: &Disk) -> Option<String> {
-    let filesystem = disk.filesystem.as_deref()?;
-    let rest = if filesystem == BIND {
-        "bind,nofail 0 0"
+fn entry(disk: &Disk) -> Option<Entry> {
+    let filesystem = disk.filesystem.clone()?;
+    let (options, pass) = if filesystem == BIND {
+        ("bind,nofail", 0)
     } else {
-        "noatime,nofail,x-systemd.device-timeout=30s 0 2"
+        ("noatime,nofail,x-systemd.device-timeout=30s", 2)
     };
-    // fstab(5) has these escapes. Paths with control characters were refused.
-    let source = disk.source.replace('\\', "\\134").replace(' ', "\\040");
-    Some(format!("{source} {} {filesystem} {rest}", point(&disk.name).display()))
-}
-
-fn is_for(line: &str, name: &str) -> bool {
-    let listed = line.split_ascii_whitespace().nth(1);
-    !line.trim_start().starts_with('#') && listed.is_some_and(|listed| Path::new(listed) == point(name))
-}
-
-fn with(fstab: &str, line: &str) -> String {
-    let end = if fstab.is_empty() || fstab.ends_with('\n') { "" } else { "\n" };
-    format!("{fstab}{end}{line}\n")
-}
-
-fn without(fstab: &str, name: &str) -> String {
-    fstab.split_inclusive('\n').filter(|line| !is_for(line, name)).collect()
+    Some(Entry {
+        source: disk.source.clone(),
+        point: point(&disk.name),
+        filesystem,
+        options: options.to_owned(),
+        pass,
+    })
 }
 
 #[cfg(test)]
@@ -92,17 +78,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_comes_and_goes_without_touching_the_others() {
-        let others =
-            "#old /var/lib/quoin/a\nUUID=1 /var/lib/quoin/a-2 xfs defaults\nUUID=2\t/\text4 defaults 0 1";
+    fn a_directory_is_bound_to_the_place_of_its_node() {
         let disk = Disk {
             name: "a".into(),
             source: "/my disks\\a".into(),
             filesystem: Some(BIND.into()),
             ..Disk::default()
         };
-        let added = with(others, &entry(&disk).unwrap());
-        assert_eq!(added, format!("{others}\n/my\\040disks\\134a /var/lib/quoin/a none bind,nofail 0 0\n"));
-        assert_eq!(without(&added, "a"), format!("{others}\n"));
+        assert_eq!(
+            entry(&disk).unwrap().to_string(),
+            "/my\\040disks\\134a /var/lib/quoin/a none bind,nofail 0 0"
+        );
     }
 }
