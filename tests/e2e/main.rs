@@ -36,6 +36,7 @@ mod interface;
 mod io_limits;
 mod iscsi;
 mod kubectl;
+mod lifecycle;
 mod limits;
 mod lineage;
 mod long_requests;

@@ -13,7 +13,7 @@ pub(crate) struct Release {
     commit: &'static str,
 }
 
-const LAST: Release = Release { version: "0.4.0", commit: "81f4ca6e" };
+pub(crate) const LAST: Release = Release { version: "0.4.0", commit: "81f4ca6e" };
 const V0_3: Release = Release { version: "0.3.0", commit: "4ea71646" };
 /// The releases that the upgrade tests run.
 pub(crate) const ALL: [Release; 3] = [LAST, V0_3, Release { version: "0.2.0", commit: "b35ac35" }];

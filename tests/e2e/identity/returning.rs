@@ -28,6 +28,8 @@ fn lead(roles: &Roles, manager: u32) {
 fn a_forgotten_gateway_is_named_with_the_command_that_lets_it_back_in() {
     let mut roles = Roles::setup().managers(3).on_network().start();
     let address = roles.start_gateway("gateway-1");
+    // Without another gateway, nobody could check the volume's copies, and the cluster would not become healthy.
+    roles.start_gateway("gateway-2");
     command(&roles, "volume create db --size 16MiB").ok();
     Nbd::open(address, "db").unwrap().write_fua(0, &[7; 4096]).unwrap();
     roles.kill("gateway-1");

@@ -2,6 +2,7 @@
 
 use super::container::{CONSOLE, Container};
 use super::disk::Disk;
+use super::emulated::{self, Emulated, System};
 use super::{PATIENCE, network};
 use crate::files::{entries, package};
 use crate::processes::until_gone;
@@ -12,12 +13,15 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A machine. Commands run as root, in its home directory.
 pub struct Machine {
     number: u8,
     name: String,
+    /// What it boots, if it is emulated.
+    system: Option<System>,
     state: Mutex<State>,
     dir: TempDir,
 }
@@ -25,19 +29,29 @@ pub struct Machine {
 #[derive(Default)]
 struct State {
     /// It is dropped before the disks, whose numbers others may get then.
-    container: Option<Container>,
+    boot: Option<Boot>,
     disks: Vec<Disk>,
 }
 
+enum Boot {
+    Container(Container),
+    Emulated(Emulated),
+}
+
 impl Machine {
-    pub(super) fn new(number: u8) -> Self {
+    pub(super) fn new(number: u8, system: Option<System>) -> Self {
         // The usual place for temporary files may support neither overlays nor direct I/O.
         let dir = TempDir::with_prefix_in("machine-", target()).expect("a temporary directory");
-        Self { number, name: network::name(number), state: Mutex::default(), dir }
+        Self { number, name: network::name(number), system, state: Mutex::default(), dir }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How long a boot or a command may take.
+    fn patience(&self) -> Duration {
+        if self.system.is_some() { 2 * PATIENCE } else { PATIENCE }
     }
 
     /// Its host name, which all machines can resolve.
@@ -53,9 +67,15 @@ impl Machine {
     /// A command for one of its programs. Killing that command leaves the program running.
     #[track_caller]
     pub fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        let mut command = self.state().container.as_ref().expect("the machine is on").enter();
-        command.arg(program).args(arguments);
-        command
+        let words = [&[program], arguments].concat();
+        match self.state().boot.as_ref().expect("the machine is on") {
+            Boot::Container(container) => {
+                let mut command = container.enter();
+                command.args(words);
+                command
+            }
+            Boot::Emulated(machine) => machine.enter(&words),
+        }
     }
 
     /// Runs a script up to its first failure.
@@ -80,16 +100,17 @@ impl Machine {
 
     #[track_caller]
     fn run(&self, words: &[&str], input: Stdio) -> Ran {
-        let seconds = PATIENCE.as_secs().to_string();
-        let mut command = self.command("timeout", &["--verbose", "--kill-after=5", &seconds]);
-        let ran = Background::start_with(command.args(words), input, Stdio::piped()).finish(2 * PATIENCE);
+        let seconds = self.patience().as_secs().to_string();
+        let mut command =
+            self.command("timeout", &[&["--verbose", "--kill-after=5", &seconds], words].concat());
+        let ran = Background::start_with(&mut command, input, Stdio::piped()).finish(2 * self.patience());
         Ran { line: format!("on {}: {}", self.name, words.join(" ")), ..ran }
     }
 
     /// Repeats a script until it succeeds.
     #[track_caller]
     pub fn until(&self, script: &str) -> Ran {
-        until(&format!("`{script}` on {}", self.name), PATIENCE, || {
+        until(&format!("`{script}` on {}", self.name), self.patience(), || {
             let ran = self.sh(script);
             if ran.code == Some(0) { Ok(ran) } else { Err(ran.stdout + &ran.stderr) }
         })
@@ -107,7 +128,9 @@ impl Machine {
         self.sh_with_input(&format!("umask 022; mkdir -p \"$(dirname '{path}')\"; cat >'{path}'"), text).ok();
     }
 
-    fn upload(&self, from: &Path, to: &str) {
+    /// Copies a file of the host to it.
+    #[track_caller]
+    pub fn upload(&self, from: &Path, to: &str) {
         let file = File::open(from).expect("a file to upload");
         self.run(&["sh", "-c", r#"cat >"$0""#, to], file.into()).ok();
     }
@@ -118,9 +141,12 @@ impl Machine {
         self.sh(&format!("journalctl --sync; journalctl --output=cat --unit='{unit}'")).ok().stdout
     }
 
-    /// Plugs in an empty disk, and returns its device.
+    /// Plugs in an empty disk, and returns its device. An emulated machine has just one, from the start.
     #[track_caller]
     pub fn add_disk(&self, bytes: u64) -> String {
+        if self.system.is_some() {
+            return emulated::DISK.to_owned();
+        }
         let disk = Disk::create(self.dir.path().join(format!("disk-{}", self.disks().len())), bytes);
         let device = disk.device.clone();
         self.state().disks.push(disk);
@@ -138,7 +164,7 @@ impl Machine {
     #[track_caller]
     pub fn rename_disks(&self) {
         let mut state = self.state();
-        assert!(state.container.is_none(), "{} is on", self.name);
+        assert!(state.boot.is_none(), "{} is on", self.name);
         for disk in &mut state.disks {
             *disk = disk.renamed();
         }
@@ -147,8 +173,14 @@ impl Machine {
     /// Switches it on, and waits until its units have been started.
     #[track_caller]
     pub fn boot(&self) {
-        self.switch_on(&self.disks());
+        self.power_on();
         self.until("systemctl is-active multi-user.target");
+    }
+
+    /// Switches it on, and does not wait.
+    #[track_caller]
+    pub fn power_on(&self) {
+        self.switch_on(&self.disks());
     }
 
     /// Switches it on with its disks unplugged. It waits only until systemd answers, because units may wait for them.
@@ -161,18 +193,41 @@ impl Machine {
     #[track_caller]
     fn switch_on(&self, devices: &[String]) {
         let mut state = self.state();
-        assert!(state.container.is_none(), "{} is on", self.name);
-        state.container = Some(Container::start(self.dir.path(), self.number, devices));
+        assert!(state.boot.is_none(), "{} is on", self.name);
+        state.boot = Some(match self.system {
+            Some(system) => Boot::Emulated(Emulated::start(self.dir.path(), self.number, system)),
+            None => Boot::Container(Container::start(self.dir.path(), self.number, devices)),
+        });
     }
 
     /// Shuts it down in an orderly way.
     #[track_caller]
     pub fn shut_down(&self) {
-        let init = self.state().container.as_ref().expect("the machine is on").init;
         // The shutdown may kill this command.
         self.sh("systemctl --no-block poweroff");
-        until_gone(init, PATIENCE);
+        self.until_off();
+    }
+
+    /// Waits for the end of its shutdown, which may also be the first half of a reboot.
+    #[track_caller]
+    pub fn until_off(&self) {
+        match self.state().boot.as_mut().expect("the machine is on") {
+            Boot::Container(container) => until_gone(container.init, PATIENCE),
+            Boot::Emulated(machine) => machine.until_off(self.patience()),
+        }
         self.kill();
+    }
+
+    /// Ends the login that an emulated machine's commands share. The next command logs in again.
+    pub fn log_out(&self) {
+        if let Some(Boot::Emulated(machine)) = &self.state().boot {
+            machine.log_out();
+        }
+    }
+
+    /// What its console has shown, in all boots if it is emulated.
+    pub fn console(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.dir.path().join(CONSOLE)).unwrap_or_default()).into_owned()
     }
 
     /// Shuts it down, and boots it.
@@ -184,7 +239,7 @@ impl Machine {
 
     /// Cuts it off, and kills all its processes.
     pub fn kill(&self) {
-        self.state().container = None;
+        self.state().boot = None;
     }
 
     /// Kills it, and boots a fresh system with the package. Its name, its address and its disks stay.
@@ -193,13 +248,13 @@ impl Machine {
         for part in ["changes", "work"] {
             fs::remove_dir_all(self.dir.path().join(part)).expect("the old system is removed");
         }
-        self.install();
+        self.install(&package(".deb"));
     }
 
-    pub(super) fn install(&self) {
+    pub(super) fn install(&self, package: &Path) {
         self.boot();
         self.write("/etc/hosts", &network::hosts());
-        self.upload(&package(".deb"), "quoin.deb");
+        self.upload(package, "quoin.deb");
         self.sh("dpkg --install quoin.deb; rm quoin.deb").ok();
         if let Some(binary) = std::env::var_os("QUOIN_BINARY") {
             self.upload(Path::new(&binary), "/usr/bin/quoin");
@@ -208,12 +263,18 @@ impl Machine {
 
     /// The end of its journal, also while it is off; or its console, if it has never come that far.
     fn log_tail(&self) -> String {
+        if self.system.is_some() && self.state().boot.is_some() {
+            let journal = self.command("timeout", &["30", "journalctl", "--lines=150"]).output();
+            if let Some(journal) = journal.ok().filter(|journal| journal.status.success()) {
+                return String::from_utf8_lossy(&journal.stdout).into_owned();
+            }
+        }
         let journal = entries(&self.dir.path().join("changes/var/log/journal"))
             .next()
             .and_then(|dir| program("journalctl", &["--lines=150", "--directory"]).arg(dir).output().ok());
         match journal {
             Some(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
-            None => fs::read_to_string(self.dir.path().join(CONSOLE)).unwrap_or_default(),
+            None => self.console(),
         }
     }
 }

@@ -1,18 +1,22 @@
 //! Machines with Debian, systemd, udev and Quoin's package, in containers of systemd-nspawn.
 //!
-//! They share the host's kernel, so they cannot attach volumes, and a killed one keeps its page cache: a
-//! [`Guest`](crate::Guest) is for that. They see the host's settings and devices read-only, which prevents accidents, but
+//! They share the host's kernel, so they cannot attach volumes, and a killed one keeps its page cache: an
+//! emulated machine is for that. They see the host's settings and devices read-only, which prevents accidents, but
 //! does not confine a program that wants to get out.
 
 mod container;
 mod disk;
+mod emulated;
 mod machine;
 mod network;
 
+pub use emulated::System;
 pub use machine::Machine;
 
 use crate::Turn;
+use crate::files::package;
 use network::Bridge;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -32,15 +36,26 @@ impl Machines {
     /// # Panics
     /// If that fails, as everything in this module does.
     pub fn start(count: usize) -> Self {
+        Self::start_with(count, None, &package(".deb"))
+    }
+
+    /// The same with this package. If there is a `system`, the first machine is emulated, and boots that.
+    ///
+    /// # Panics
+    /// Like [`Machines::start`].
+    pub fn start_with(count: usize, system: Option<System>, package: &Path) -> Self {
         assert!(count <= usize::from(network::MACHINES_MAX), "too many machines");
         let this = Self {
             _turn: Turn::take(),
             _bridge: Bridge::create(),
-            all: (1..).take(count).map(Machine::new).collect(),
+            all: (1..)
+                .take(count)
+                .map(|number| Machine::new(number, system.filter(|_| number == 1)))
+                .collect(),
         };
         thread::scope(|scope| {
             for machine in &this.all {
-                scope.spawn(move || machine.install());
+                scope.spawn(move || machine.install(package));
             }
         });
         this

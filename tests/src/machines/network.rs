@@ -26,6 +26,12 @@ pub(super) fn hosts() -> String {
     format!("127.0.0.1 localhost\n{}", machines.collect::<String>())
 }
 
+/// Creates the interface for an emulated machine.
+pub(super) fn add_tap(name: &str) {
+    run(&mut program("ip", &["tuntap", "add", name, "mode", "tap"]), PATIENCE).ok();
+    run(&mut program("ip", &["link", "set", name, "up", "master", BRIDGE]), PATIENCE).ok();
+}
+
 /// The bridge, on which the test has the address 192.0.2.1.
 pub(super) struct Bridge(());
 

@@ -4,9 +4,10 @@ use clap::ValueEnum;
 use std::fmt;
 
 /// The tests that would belong to a group, but stay in the ordinary run, so that it has one of each kind.
-const KEPT: [&str; 3] = [
+const KEPT: [&str; 4] = [
     "attach::a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained",
     "console::screens::markup_stays_text_links_outlast_updates_and_a_login_can_be_ended",
+    "lifecycle::a_reboot_keeps_what_was_written_to_a_mounted_volume",
     "proxmox::a_controller_manages_disks_snapshots_and_templates",
 ];
 
@@ -31,6 +32,8 @@ pub(crate) enum Group {
     Shares,
     /// The package and its units, in containers with systemd
     Machines,
+    /// Mounted volumes through reboots, upgrades and power cuts, on Debian 12 and 13 with systemd
+    Lifecycle,
     /// PostgreSQL on clones and restored volumes
     Postgres,
     /// The agent for Pacemaker, and failovers of PostgreSQL between two guests
@@ -57,6 +60,7 @@ impl Group {
             Self::Proxmox => Some("proxmox::"),
             Self::Shares => Some("shares::"),
             Self::Machines => Some("machines::"),
+            Self::Lifecycle => Some("lifecycle::"),
             Self::Postgres => Some("postgres::"),
             Self::Pacemaker => Some("pacemaker::"),
             Self::Filesystems => Some("filesystems::"),

@@ -50,9 +50,10 @@ fn obstacle(group: Group) -> Option<&'static str> {
             Some("needs root, /dev/fuse and loop devices")
         }
         Group::Machines => tools::machines::obstacle(),
-        Group::Upgrades if !released::is_in_history() => {
+        Group::Upgrades | Group::Lifecycle if !released::is_in_history() => {
             Some("needs git's history (`git fetch --unshallow`)")
         }
+        Group::Lifecycle => tools::machines::obstacle_to_emulating().or_else(tools::machines::obstacle),
         _ if group.needs_debian_guest() => tools::machines::obstacle_to_building(),
         _ => None,
     }
@@ -116,15 +117,41 @@ fn groups_and_clusters(selection: &Selection) -> Outcome {
     if selection.has(Group::Shares) {
         outcome = outcome.and(check("server for shares", chart::shares::pack_for_tests));
     }
-    if selection.has(Group::Machines) {
+    if selection.has(Group::Machines) || selection.has(Group::Lifecycle) {
         outcome = outcome.and(check("system for containers", tools::machines::provide));
     }
     if selection.groups.iter().any(|group| group.needs_debian_guest()) {
         outcome = outcome.and(check("system for guests", tools::machines::provide_for_guests));
     }
-    let Some(filter) = selection.end_to_end() else { return outcome };
+    let Some(mut filter) = selection.end_to_end() else { return outcome };
+    outcome = outcome.and(emulated_machines(selection, &mut filter));
     let packages = check("packages", || package::run(Build::Debug));
     outcome.and(packages.and_then(|| step("end-to-end tests", || tests(&filter))))
+}
+
+/// Provides what the tests with emulated machines need, and takes those out of `filter` that cannot run here.
+fn emulated_machines(selection: &Selection, filter: &mut String) -> Outcome {
+    let mut outcome = Outcome::default();
+    if selection.has_ordinary || selection.has(Group::Lifecycle) {
+        if let Some(why) = tools::machines::obstacle_to_emulating() {
+            *filter += " and not test(/^lifecycle::/)";
+            outcome.not_run.push(format!("the reboot with a mounted volume: {why}"));
+        } else if selection.has_ordinary {
+            outcome = check("system for emulated machines", tools::machines::provide_for_emulating);
+        }
+    }
+    if selection.has(Group::Lifecycle) {
+        for release in tools::machines::too_old() {
+            *filter += &format!(" and not test(/^lifecycle::.*_on_debian_{release}$/)");
+            outcome
+                .not_run
+                .push(format!("--group lifecycle on Debian {release}: needs a build on that release"));
+        }
+        outcome = outcome
+            .and(check("systems of Debian 12 and 13", tools::machines::provide_for_lifecycle))
+            .and(check("package of the last release", || released::build(&[released::LAST])));
+    }
+    outcome
 }
 
 /// The ordinary run's steps between the build and the end-to-end tests.

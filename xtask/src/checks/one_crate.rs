@@ -8,8 +8,7 @@ use serde::Deserialize;
 
 const END_TO_END: &str = "quoin-e2e";
 /// The end-to-end tests that need only the program, as a filter of nextest.
-const WITHOUT_PACKAGES: &str =
-    "not test(/^(machines|migration|pacemaker|packages|shares|upgrade)::|::udev_|^proxmox::disks_/)";
+const WITHOUT_PACKAGES: &str = "not test(/^(lifecycle|machines|migration|pacemaker|packages|shares|upgrade)::|::udev_|^proxmox::disks_/)";
 /// Unoptimized, the longest randomized tests would take many minutes, so they try only their first cases here.
 const FEWER_CASES: [(&str, &str, &str); 4] = [
     ("quoin-fuzz-bodies", "QUOIN_FUZZ_INPUTS", "100"),

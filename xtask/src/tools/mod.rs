@@ -28,6 +28,10 @@ pub(crate) fn all() -> Result<(), String> {
     if machines::obstacle_to_building().is_none() {
         machines::provide_for_guests()?;
     }
+    if machines::obstacle_to_emulating().is_none() {
+        machines::provide_for_emulating()?;
+        machines::provide_for_lifecycle()?;
+    }
     if machines::obstacle().is_none() { machines::provide() } else { Ok(()) }
 }
 

@@ -59,6 +59,9 @@ pub(super) const FOR_MACHINES: &[Tool] =
 
 pub(super) const FOR_DEBIAN_GUESTS: &[Tool] = &[fixed("mmdebstrap", "mmdebstrap")];
 
+pub(super) const FOR_EMULATED_MACHINES: &[Tool] =
+    &[fixed("mmdebstrap", "mmdebstrap"), fixed("ssh", "openssh-client")];
+
 pub(super) const FOR_BENCHMARKS: &[Tool] = &[
     movable("fio", "fio"),
     fixed("nbdkit", "nbdkit"),
