@@ -217,6 +217,14 @@ impl Live {
         }
     }
 
+    /// For how long this leader has not heard from a gateway that is unreachable and has not signed off.
+    pub(crate) fn gateway_silence(&self, gateway: &GatewayId) -> Option<Duration> {
+        let report = self.gateways.get(gateway);
+        let is_silent = self.gateway_presence(gateway) == Presence::Unreachable
+            && report.is_none_or(|report| !report.left);
+        is_silent.then(|| self.now().since(report.map_or(self.since, |report| report.at)))
+    }
+
     /// What the attached gateway last reported on a volume in its current attachment, however long ago.
     pub(crate) fn attachment_report(&self, volume: &Volume) -> Option<&AttachmentReport> {
         let attachment = volume.attachment.as_ref()?;

@@ -13,12 +13,17 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the managers may be silent, which covers an election. Without a majority of them, the others have gone.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
+/// The same once they have said that this machine is needed. The machine that needs it may have one of the last two
+/// managers, and be too busy to answer.
+const SILENCE_WHILE_NEEDED_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Cluster {
     /// `None` if this machine runs no role, or if the managers cannot advise it.
     client: Option<Client>,
     names: Vec<String>,
     answered_at: Instant,
+    /// How long after that it stops asking.
+    patience: Duration,
 }
 
 impl Cluster {
@@ -26,7 +31,8 @@ impl Cluster {
         let mut names = Vec::from_iter(installed::machine_names(&installed::dir()));
         names.extend(quoin_os::clock::boot_id().map(|id| id.to_string()));
         names.push(quoin_service::host::name());
-        Self { client: Client::new(&ClientArgs::default()).ok(), names, answered_at: Instant::now() }
+        let client = Client::new(&ClientArgs::default()).ok();
+        Self { client, names, answered_at: Instant::now(), patience: SILENCE_MAX }
     }
 
     /// So that the other machines stay until this one has written its filesystems back.
@@ -41,8 +47,8 @@ impl Cluster {
     pub(super) async fn serve(&mut self, most: Duration) {
         let mut said = String::new();
         let needed = async {
-            while self.client.is_some() && self.answered_at.elapsed() < SILENCE_MAX {
-                match self.report(false, self.answered_at + SILENCE_MAX).await {
+            while self.client.is_some() && self.answered_at.elapsed() < self.patience {
+                match self.report(false, self.answered_at + self.patience).await {
                     Some(why) if why.is_empty() => return,
                     Some(why) if why != said => {
                         tracing::info!("other machines still need this one: {why}");
@@ -65,6 +71,8 @@ impl Cluster {
         match timeout_at(deadline, asking).await.ok()? {
             Ok(reply) => {
                 self.answered_at = Instant::now();
+                self.patience =
+                    if reply.wait_for.is_empty() { SILENCE_MAX } else { SILENCE_WHILE_NEEDED_MAX };
                 return Some(reply.wait_for);
             }
             Err(status) if is_unreachable(&status) => {}

@@ -1,6 +1,7 @@
 //! Which machines wait for others when they shut down.
 
 use crate::*;
+use quoin_fleet::Life;
 
 /// Each volume has a copy on each machine, and the first machine has the only clients.
 const THREE: Layout = Layout { nodes: 3, gateways: 1, volumes: 2, attached: 1, ..USUAL };
@@ -73,6 +74,16 @@ fn it_also_waits_if_the_first_machine_had_the_leader_but_not_forever() {
     fleet.nodes[1].kill();
     change_leader(&mut fleet);
     let waited_s = waits_s(&mut fleet, 3, &[], 100).unwrap();
+    assert!((40..=60).contains(&waited_s), "{waited_s}");
+}
+
+#[test]
+fn a_machine_that_is_too_busy_to_report_still_counts_as_having_clients() {
+    let mut fleet = settled(THREE);
+    fleet.gateways[0].life = Life::CutOff;
+    fleet.run(10 * SECOND);
+    report(&mut fleet, 2, false);
+    let waited_s = waits_s(&mut fleet, 3, &[2], 100).unwrap();
     assert!((40..=60).contains(&waited_s), "{waited_s}");
 }
 

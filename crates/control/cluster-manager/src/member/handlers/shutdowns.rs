@@ -51,8 +51,7 @@ impl Leaving<'_> {
         let leaving = self.machines.all().iter().filter(|machine| live.shutdown_of(&machine.id).is_some());
         let is_joint = leaving.clone().any(|machine| is_other(&machine));
         // Its own gateway counts, too: the clients that are left there run on other computers, with the same UPS.
-        let busy = leaving.filter(|machine| is_joint && self.has_clients(machine));
-        if let Some(names) = names(busy) {
+        if is_joint && let Some(names) = names(leaving.filter(|machine| self.has_clients(machine))) {
             return Some(format!("volumes are still in use on {names}"));
         }
         let users = names(self.machines.all().iter().filter(is_other).filter(|one| self.has_clients(one)))?;
@@ -67,14 +66,19 @@ impl Leaving<'_> {
     fn has_clients(&self, machine: &Machine) -> bool {
         let (state, live) = (self.cx.state, &*self.cx.live);
         let serves = |process: &Process| match process {
-            Process::Gateway(id) => {
-                state.volumes_attached_to(id).any(|volume| live.in_use(volume, None).is_some())
-            }
+            Process::Gateway(id) => state.volumes_attached_to(id).any(|volume| self.is_used(volume)),
             _ => false,
         };
         // A disk is no client while its process is being replaced.
         live.shutdown_of(&machine.id).is_some_and(|shutdown| shutdown.has_disks)
             || machine.processes.iter().any(serves)
+    }
+
+    /// A machine that begins to shut down can be too busy to report, just when its clients have the most to write.
+    fn is_used(&self, volume: &Volume) -> bool {
+        let live = &*self.cx.live;
+        let silence = volume.serving().and_then(|attachment| live.gateway_silence(&attachment.gateway));
+        live.in_use(volume, None).is_some() || silence.is_some_and(|silence| silence < SPREAD_MAX)
     }
 
     /// Whether another machine has gone lately. If that had the leader, its report has gone with it.
@@ -90,8 +94,7 @@ impl Leaving<'_> {
         let (cx, nodes) = (self.cx, self.own.nodes().collect());
         let is_used_elsewhere = |volume: &Volume| {
             let is_here = |gateway| self.own.processes.contains(&Process::Gateway(gateway));
-            cx.live.in_use(volume, None).is_some()
-                && volume.serving().is_some_and(|at| !is_here(at.gateway.clone()))
+            self.is_used(volume) && volume.serving().is_some_and(|at| !is_here(at.gateway.clone()))
         };
         let stopping = Stopping::new(cx.view(), &nodes);
         let voters = cx.consensus.voters_heard(cx.live.patience(), cx.now);
