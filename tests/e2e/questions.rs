@@ -162,7 +162,8 @@ fn a_question_that_is_interrupted_leaves_the_terminal_and_the_volume_as_they_wer
     paused.press("\x1a");
     paused.until_shown(&format!("paused {}", paused.shown().lines().next().unwrap()));
     paused.press("n\r");
-    assert!(paused.ends_with(1).contains("not confirmed"));
+    let shown = paused.ends_with(1);
+    assert!(shown.contains("not confirmed") && shown.matches("goes on after").count() == 1, "{shown}");
     assert_eq!(roles.json(&["volume", "show", "db"])["replicas"], 3);
 }
 

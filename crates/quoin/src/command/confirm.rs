@@ -26,9 +26,9 @@ pub(super) fn insist(consequences: &str, question: &str) -> Result<(), Failure> 
 /// `ssh -t` or Ansible, so silence counts as yes. It needs [a keyboard](countdown::has_keyboard).
 pub(super) async fn confirm_or_go_on(warnings: &str, question: &str) -> Result<(), Failure> {
     let seconds = GOES_ON_AFTER.as_secs();
-    let prompt =
-        format!("{warnings}Unless you press a key, this goes on after {seconds} s.\n{question} [y/N] ");
-    match countdown::read_line(&prompt, GOES_ON_AFTER).await.map_err(|error| cannot_ask(&error))? {
+    let notice = format!("{warnings}Unless you press a key, this goes on after {seconds} s.\n");
+    let answer = countdown::read_line(&notice, &format!("{question} [y/N] "), GOES_ON_AFTER).await;
+    match answer.map_err(|error| cannot_ask(&error))? {
         Some(answer) => judge(&answer, "nothing was changed"),
         None => {
             eprintln!("no key was pressed, so it goes on; --yes skips the wait");
@@ -41,7 +41,7 @@ fn cannot_ask(error: &io::Error) -> Failure {
     Failure::io("ask for confirmation", error)
 }
 
-fn read_answer(mut input: impl BufRead) -> io::Result<Vec<u8>> {
+pub(super) fn read_answer(mut input: impl BufRead) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     input.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
     // The shell would run the rest of a long line as a command.
@@ -58,9 +58,14 @@ fn judge(answer: &[u8], otherwise: &str) -> Result<(), Failure> {
     }
 }
 
-/// Pasting may add a byte order mark, spaces of any kind, and the terminal's marks around the pasted text.
+/// An answer without the marks that a terminal may put around pasted text.
+pub(super) fn text_of(answer: &[u8]) -> String {
+    String::from_utf8_lossy(answer).replace("\x1b[200~", "").replace("\x1b[201~", "")
+}
+
+/// Pasting may add a byte order mark, and spaces of any kind.
 fn is_yes(answer: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(answer).replace("\x1b[200~", "").replace("\x1b[201~", "");
+    let text = text_of(answer);
     let word = text.trim_matches(|one: char| one.is_whitespace() || matches!(one, '\u{feff}' | '\u{200b}'));
     let is_whole = answer.len() < LINE_BYTES_MAX;
     is_whole && ["y", "yes"].iter().any(|yes| word.eq_ignore_ascii_case(yes))

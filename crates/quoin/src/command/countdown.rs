@@ -32,11 +32,11 @@ pub(super) fn has_keyboard() -> bool {
     io::stdin().is_terminal() && !is_in_background
 }
 
-/// Shows the prompt, and returns the line. `None` if no key was pressed `within` that time.
-pub(super) async fn read_line(prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
+/// Shows the notice and the prompt, and returns the line. `None` if no key was pressed `within` that time.
+pub(super) async fn read_line(notice: &str, prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
     let mut terminate = unix::signal(SignalKind::terminate())?;
     let line = tokio::select! {
-        line = read_across_pauses(prompt, within) => line,
+        line = read_across_pauses(notice, prompt, within) => line,
         _ = terminate.recv() => end_as_terminated(),
     };
     // A handler cannot be taken back, so the signal would no longer end the command.
@@ -52,12 +52,12 @@ fn end_as_terminated() -> ! {
     std::process::exit(128 + Signal::TERM.as_raw())
 }
 
-async fn read_across_pauses(prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
+async fn read_across_pauses(mut notice: &str, prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
     let mut within = Some(within);
     loop {
         let mode = SingleKeys::begin()?;
         let (usual, typed_ahead) = (mode.usual.clone(), ioctl_fionread(io::stdin())?);
-        show(prompt.as_bytes())?;
+        show(format!("{notice}{prompt}").as_bytes())?;
         // The runtime must keep answering the managers' pings, or they close the connection.
         let typed = tokio::task::spawn_blocking(move || read_keys(&usual, typed_ahead, within)).await??;
         drop(mode);
@@ -75,7 +75,8 @@ async fn read_across_pauses(prompt: &str, within: Duration) -> io::Result<Option
         if signal != Signal::TSTP || !has_keyboard() {
             return Ok(Some(Vec::new()));
         }
-        within = None;
+        // Ctrl-Z was a key, so the countdown is over.
+        (notice, within) = ("", None);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Finds the address at which the other machines reach this one. It never guesses among several.
 
 use super::host::output_of;
+use crate::command::confirm;
 use crate::failure::Failure;
 use crate::options::value::{HostPort, Value};
 use serde_json::Value as Json;
@@ -53,18 +54,17 @@ fn ask(candidates: &[Candidate]) -> Result<String, Failure> {
         return Err(Failure::bad_usage(list).hint(HINT));
     }
     eprint!("{list}Which one should the other machines use? [1-{}] ", candidates.len());
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|error| Failure::io("read the answer", &error))?;
+    let answer =
+        confirm::read_answer(io::stdin().lock()).map_err(|error| Failure::io("read the answer", &error))?;
     chosen(candidates, &answer).map(|one| one.host.clone()).ok_or_else(|| {
         Failure::bad_usage("no address was chosen: the answer must be one number or address of the list")
             .hint(HINT)
     })
 }
 
-/// The answer may be a number, an address or an interface, or a line of the list or of `ip address`. A terminal may have
-/// marked it as pasted.
-fn chosen<'a>(candidates: &'a [Candidate], answer: &str) -> Option<&'a Candidate> {
-    let answer = answer.replace("\x1b[200~", "").replace("\x1b[201~", "");
+/// The answer may be a number, an address or an interface, or a line of the list or of `ip address`.
+fn chosen<'a>(candidates: &'a [Candidate], answer: &[u8]) -> Option<&'a Candidate> {
+    let answer = confirm::text_of(answer);
     let words = answer.split(|character: char| !character.is_alphanumeric() && !".:-_".contains(character));
     let words: Vec<_> =
         words.map(|word| word.trim_end_matches('.')).filter(|word| !word.is_empty()).collect();
@@ -136,7 +136,7 @@ mod tests {
     fn an_answer_may_be_pasted_but_must_name_one_address() {
         let candidates = [("192.0.2.1", "eth0"), ("192.0.2.11", "eth1"), ("[2001:db8::1]", "eth1")]
             .map(|(host, interface)| Candidate { host: host.to_owned(), interface: interface.to_owned() });
-        let host = |answer| chosen(&candidates, answer).map(|one| one.host.as_str());
+        let host = |answer: &str| chosen(&candidates, answer.as_bytes()).map(|one| one.host.as_str());
         for answer in [
             " 2\r\n",
             "2.",
