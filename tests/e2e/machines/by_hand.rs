@@ -77,7 +77,13 @@ fn a_cluster_from_the_example_files_survives_a_reboot_and_the_loss_of_a_machine(
     for (role, disk) in [("cluster-manager", ""), ("storage-node", "-sdb"), ("gateway", "")] {
         let said =
             first.sh(&format!("quoin {role} --config /etc/quoin/{role}{disk}.toml --check-config")).ok();
-        assert!(!said.stderr.contains("warning"), "a role that runs passes its check: {}", said.stderr);
+        // The root of a container is an overlay, which is worth a warning.
+        let mut warnings = said.stderr.lines().filter(|line| line.contains("warning"));
+        assert!(
+            warnings.all(|line| line.contains("on an overlay")),
+            "a role that runs passes its check: {}",
+            said.stderr
+        );
     }
     let renamed =
         first.sh("quoin gateway --config /etc/quoin/gateway.toml --name other --check-config").code(2);
