@@ -1,6 +1,7 @@
 //! Finds out whether a directory or a disk is likely to be empty or gone after a reboot. It changes nothing, and what it
 //! cannot find out counts as lasting.
 
+use crate::command::install::fstab;
 use quoin_attach::device::Backend;
 use quoin_attach::mounts::Table;
 use rustix::fs::{major, minor};
@@ -22,7 +23,7 @@ fn without_links(path: &Path) -> Option<PathBuf> {
 /// What is known about this machine's storage.
 pub(crate) struct System {
     mounts: Table,
-    fstab: String,
+    fstab: Vec<fstab::Entry>,
     /// The kernel's directory with a link to each block device, by its number.
     devices: PathBuf,
 }
@@ -31,7 +32,7 @@ impl System {
     pub(crate) fn read() -> Self {
         Self {
             mounts: Table::read(Path::new("/proc/self/mountinfo")).unwrap_or_else(|_| Table::parse("")),
-            fstab: fs::read_to_string("/etc/fstab").unwrap_or_default(),
+            fstab: fstab::entries().unwrap_or_default(),
             devices: "/sys/dev/block".into(),
         }
     }
@@ -105,8 +106,7 @@ impl System {
         if let Some(why) = self.of_file(Path::new(file), depth + 1) {
             return Some(format!("on {name}, whose file {file} is {why}"));
         }
-        let escaped = file.replace(' ', "\\040");
-        let is_listed = self.fstab.lines().any(|line| line.split_ascii_whitespace().next() == Some(&escaped));
+        let is_listed = self.fstab.iter().any(|entry| entry.source == file);
         (!is_listed)
             .then(|| format!("on {name}, a loop device that no boot sets up again unless you arrange that"))
     }
@@ -151,7 +151,7 @@ mod tests {
         }
         symlink("../../zram0", dir.join("dm-0/slaves/zram0")).unwrap();
         let fstab = "#/srv/disk.img /a ext4 loop\n/srv/my\\040disk.img /b ext4 loop\n/var/tmp/disk.img /c ext4 loop\n";
-        System { mounts: Table::parse(MOUNTS), fstab: fstab.to_owned(), devices: dir.to_owned() }
+        System { mounts: Table::parse(MOUNTS), fstab: fstab::parse(fstab), devices: dir.to_owned() }
     }
 
     #[track_caller]

@@ -49,7 +49,11 @@ impl fmt::Display for Entry {
 }
 
 pub(crate) fn entries() -> Result<Vec<Entry>, Failure> {
-    Ok(text()?.lines().filter_map(Entry::parse).collect())
+    Ok(parse(&text()?))
+}
+
+pub(crate) fn parse(text: &str) -> Vec<Entry> {
+    text.lines().filter_map(Entry::parse).collect()
 }
 
 /// What is mounted on a directory.
