@@ -7,6 +7,7 @@ use crate::options::manager::check_ca;
 use quoin_gateway_shell::{ListenAddress, RunError};
 use quoin_os::scheduling::Urgency;
 use quoin_service::flusher;
+use quoin_service::logging::LogFormat;
 use quoin_service::shutdown::Replacement;
 use std::error::Error;
 use std::os::unix::fs::PermissionsExt;
@@ -140,6 +141,12 @@ fn make_socket_dirs(listen: &[ListenAddress]) -> Result<(), Failure> {
         })?;
     }
     Ok(())
+}
+
+/// Starts the log of a command that keeps running, and has no option `log`.
+pub(crate) fn start_command_log(command: &str, name: &str, format: LogFormat) -> Result<(), Failure> {
+    let started = quoin_service::logging::init(command, name, format, None);
+    started.map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))
 }
 
 fn start_logging(role: &str, name: &str, logging: &Logging) -> Result<(), Failure> {

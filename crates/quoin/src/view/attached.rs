@@ -10,7 +10,7 @@ use serde::Serialize;
 #[derive(Serialize)]
 pub(crate) struct Attached {
     device: String,
-    volume: String,
+    pub(crate) volume: String,
     gateway: String,
     size_bytes: u64,
     read_only: bool,
@@ -21,7 +21,7 @@ pub(crate) struct Attached {
     state: &'static str,
     in_use: bool,
     opaque: bool,
-    swap: bool,
+    pub(crate) swap: bool,
 }
 
 impl Attached {

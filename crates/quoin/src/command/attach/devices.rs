@@ -8,8 +8,8 @@ use crate::units::duration::Period;
 use crate::units::size::Size;
 use crate::view::{Report, attached};
 use clap::Args;
+use quoin_attach::Users;
 use quoin_attach::device::{self, Attached, Places};
-use quoin_attach::{Stack, Users};
 
 #[derive(Debug, Args)]
 pub(crate) struct DevicesArgs {
@@ -40,21 +40,20 @@ pub(crate) async fn run(args: &DevicesArgs) -> Result<Report, Failure> {
         Some(disk) => format!("{}\n", attached::state(disk)),
         None => attached::table(&found),
     };
-    for disk in found.iter().filter(|_| !args.state && args.output == Output::Table) {
-        if Stack::has_swap(&Places::default(), disk.device) {
-            eprintln!(
-                "warning: this machine swaps to {}, and can freeze when its memory is full",
-                disk.backend.volume
-            );
-            eprintln!(
-                "hint: `swapon --show` lists the swap areas, and `swapoff` turns one off; swap to a local disk"
-            );
-        }
-    }
     // Only JSON needs the look at every process.
     let users = if args.output == Output::Json { Users::find() } else { Users::default() };
     let shapes: Vec<_> = found.iter().map(|disk| attached::Attached::new(disk, &users)).collect();
+    if !args.state && args.output == Output::Table {
+        shapes.iter().filter(|disk| disk.swap).for_each(warn_of_swap);
+    }
     Ok(Report::new(text, serde_json::json!({ "devices": shapes })))
+}
+
+fn warn_of_swap(disk: &attached::Attached) {
+    eprintln!("warning: this machine swaps to {}, and can freeze when its memory is full", disk.volume);
+    eprintln!(
+        "hint: `swapon --show` lists the swap areas, and `swapoff` turns one off; swap to a local disk"
+    );
 }
 
 async fn grown(name: &str, size: Size, wait: Period) -> Result<Attached, Failure> {

@@ -11,7 +11,7 @@ use crate::roles;
 use crate::view::{Report, attached};
 use clap::Args;
 use quoin_attach::{Ended, Session, Users};
-use quoin_service::logging::{self, LogFormat};
+use quoin_service::logging::LogFormat;
 use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
 
@@ -108,8 +108,7 @@ pub(super) async fn attach(
 }
 
 pub(super) fn start_logging(args: &AttachArgs) -> Result<(), Failure> {
-    let started = logging::init("attach", &args.volume, LogFormat::Text, None);
-    started.map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))
+    roles::start_command_log("attach", &args.volume, LogFormat::Text)
 }
 
 /// Serves the disk until it is detached, or left to another process.

@@ -15,7 +15,7 @@ use quoin_console::{Access, Address, Certificate, Console};
 use quoin_identity::IdentityFile;
 use quoin_rpc::Managers;
 use quoin_rpc::membership::{Membership, Past};
-use quoin_service::logging::{self, LogFormat};
+use quoin_service::logging::LogFormat;
 use quoin_service::shutdown::on_signal;
 use quoin_types::identity::{Principal, Role};
 use serde::Deserialize;
@@ -140,8 +140,7 @@ impl Config {
 
     async fn serve(&self) -> Result<(), Failure> {
         let certificate = self.certificate()?;
-        logging::init("console", &self.own.name, self.log_format, None)
-            .map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))?;
+        crate::roles::start_command_log("console", &self.own.name, self.log_format)?;
         let addresses = self.addresses()?;
         let managers = Managers::new(&addresses).map_err(|error| Failure::bad_usage(error.to_string()))?;
         managers.security().forbid_plain_text();

@@ -8,12 +8,13 @@ mod cluster;
 mod disks;
 
 use crate::failure::Failure;
+use crate::roles;
 use crate::systemd::{self, Job};
 use crate::units::duration::Period;
 use clap::Args;
 use cluster::Cluster;
 use disks::Disks;
-use quoin_service::logging::{self, LogFormat};
+use quoin_service::logging::LogFormat;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -35,8 +36,7 @@ pub(crate) async fn run(args: &ShutdownArgs) -> Result<(), Failure> {
     if !is_shutdown(&jobs) {
         return Ok(());
     }
-    logging::init("shutdown", &quoin_service::host::name(), LogFormat::Text, None)
-        .map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))?;
+    roles::start_command_log("shutdown", &quoin_service::host::name(), LogFormat::Text)?;
     let mut cluster = Cluster::find();
     let own_part = async {
         let mut disks = Disks::default();
