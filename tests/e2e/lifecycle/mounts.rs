@@ -135,7 +135,7 @@ fn roles_start_on_a_full_root(machine: &Machine) {
             "systemctl stop quoin-gateway.socket {roles}
             fallocate --length $(($(stat --file-system --format=%a /) * 4096)) /filler-0
             for n in 1 2 3; do dd if=/dev/zero of=/filler-$n bs=4k 2>/dev/null || sync --file-system /; done
-            if mkdir /tmp/room; then exit 1; fi
+            if mkdir /room; then exit 1; fi
             systemctl start {roles}"
         ))
         .ok();
