@@ -8,6 +8,7 @@ use quoin_attach::{Stack, State};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -31,6 +32,8 @@ struct Watch {
     /// Linux does not show a flush that waits. But then one of our own waits, too.
     probe: Option<JoinHandle<io::Result<()>>>,
     probe_at: Instant,
+    /// Locked while the disk is probed or detached. A probe that met the detach would show as an I/O error in the log.
+    is_detached: Arc<Mutex<bool>>,
     take_over_at: Instant,
     is_given_up: bool,
 }
@@ -56,7 +59,12 @@ impl Disks {
 
     /// Returns when no disk can hold up the rest of the shutdown.
     pub(super) async fn release(mut self) {
-        let releasing = spawn_blocking(release_all);
+        let with_lock = |disk: Attached| {
+            let is_detached = self.0.entry(disk.device).or_insert_with(Watch::new).is_detached.clone();
+            (disk, is_detached)
+        };
+        let disks: Vec<_> = attached().into_iter().map(with_lock).collect();
+        let releasing = spawn_blocking(move || release_all(&disks));
         while !releasing.is_finished() && self.keep_working() {
             sleep(POLL_INTERVAL / 4).await;
         }
@@ -71,6 +79,7 @@ impl Watch {
             well_at: now,
             probe: None,
             probe_at: now + PROBE_INTERVAL,
+            is_detached: Arc::default(),
             take_over_at: now,
             is_given_up: false,
         }
@@ -87,7 +96,11 @@ impl Watch {
         let waits = has_requests || self.probe.as_ref().is_some_and(|probe| !probe.is_finished());
         if !waits && now >= self.probe_at {
             self.probe_at = now + PROBE_INTERVAL;
-            self.probe = Some(spawn_blocking(move || device.sync()));
+            let is_detached = self.is_detached.clone();
+            self.probe = Some(spawn_blocking(move || {
+                let is_detached = is_detached.lock().unwrap_or_else(PoisonError::into_inner);
+                if *is_detached { Ok(()) } else { device.sync() }
+            }));
         }
         if !waits || completed != self.completed {
             (self.completed, self.well_at) = (completed, now);
@@ -108,11 +121,10 @@ async fn take_over(disk: Attached) {
     }
 }
 
-fn release_all() {
-    let disks = attached();
-    let devices: Vec<Device> = disks.iter().map(|disk| disk.device).collect();
+fn release_all(disks: &[(Attached, Arc<Mutex<bool>>)]) {
+    let devices: Vec<Device> = disks.iter().map(|(disk, _)| disk.device).collect();
     // A frozen filesystem would keep its disk. If this fails, that disk is found to be in use below.
-    let _thawed: Vec<_> = disks.iter().map(|disk| Target::from(disk).keep_thawed()).collect();
+    let _thawed: Vec<_> = disks.iter().map(|(disk, _)| Target::from(disk).keep_thawed()).collect();
     match Stack::take_down(&Places::default(), &devices) {
         Ok(left) => left.iter().for_each(|point| tracing::warn!("{} is busy", point.display())),
         Err(error) => tracing::warn!(%error, "cannot list the mounts"),
@@ -123,13 +135,15 @@ fn release_all() {
     }
     // Each has a thread, so that one that hangs does not keep the others from being flushed.
     std::thread::scope(|scope| {
-        for disk in &disks {
+        for (disk, is_detached) in disks {
             scope.spawn(move || {
+                let mut is_detached = is_detached.lock().unwrap_or_else(PoisonError::into_inner);
                 match disk.device.sync() {
                     Ok(()) => tracing::info!(volume = disk.backend.volume, "flushed"),
                     Err(error) => tracing::error!(volume = disk.backend.volume, %error, "cannot flush it"),
                 }
                 disconnect(disk);
+                *is_detached = true;
             });
         }
     });
