@@ -24,6 +24,8 @@ pub(crate) struct Reader {
     pub(crate) next: Lsn,
     /// No record after this one is read.
     pub(crate) limit: Lsn,
+    /// Whether it is known that there is no record, so that not even the first header is read.
+    pub(crate) is_empty: bool,
     /// E4: the highest durable position that any batch header reports.
     pub(crate) durable: Lsn,
     /// The checkpoint at which reading began, and the latest one that any batch header names.
@@ -43,6 +45,7 @@ impl Reader {
             position: checkpoint.position,
             next: Lsn(checkpoint.lsn.0 + 1),
             limit: Lsn(u64::MAX),
+            is_empty: false,
             durable: checkpoint.lsn,
             checkpoint: checkpoint.number,
             latest_checkpoint: checkpoint.number,
@@ -73,7 +76,7 @@ impl Reader {
     /// The records of the next batch up to the first invalid one, and whether all of them were valid.
     pub(crate) fn next_batch(&mut self) -> Result<Option<(Vec<Record>, bool)>, Error> {
         let left = self.start + self.ring.bytes() - self.position;
-        if left < BLOCK as u64 {
+        if self.is_empty || left < BLOCK as u64 {
             return Ok(None);
         }
         let mut block = [0; batch::HEADER_BYTES];

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::device::read_around_bad_sectors;
+use crate::format::BLOCK;
 use crate::format::checkpoint::Geometry;
 use quoin_disk::{Dir, File, OpenMode};
 use std::io::{self, IoSlice};
@@ -83,6 +84,19 @@ impl Ring {
         self.read_with(position, buffer, |file, part, offset| {
             read_around_bad_sectors(dir, file, part, offset).map(drop)
         })
+    }
+
+    /// Whether the block at this position is a bad sector.
+    pub(crate) fn is_bad(&self, dir: &dyn Dir, position: u64) -> io::Result<bool> {
+        let (file, offset, _) = self.place(position);
+        self.files[file].drop_cached(0, self.geometry.file_bytes)?;
+        read_around_bad_sectors(dir, &*self.files[file], &mut [0; BLOCK], offset).map(|bad| !bad.is_empty())
+    }
+
+    /// Overwrites the block at this position with zeros, durably. That makes a device replace a bad sector.
+    pub(crate) fn clear(&self, position: u64) -> io::Result<()> {
+        let (file, offset, _) = self.place(position);
+        self.files[file].write_at(&[0; BLOCK], offset).and_then(|()| self.files[file].sync())
     }
 
     fn read_with(

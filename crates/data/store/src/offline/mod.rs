@@ -38,6 +38,7 @@ pub(crate) struct Offline {
     pub(crate) salt: Salt,
     checkpoint: Checkpoint,
     ring: Ring,
+    is_journal_empty: bool,
     data: Arc<dyn File>,
 }
 
@@ -95,11 +96,30 @@ impl Offline {
         let ring = ring.map_err(|error| note(Part::Journal, error, report))?;
         let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA));
         let data = data.map_err(|error| note(Part::Data, error, report))?;
-        Ok(Self { dir: dir.clone(), _lock: lock, identity, format, salt, checkpoint, ring, data })
+        // Whatever goes wrong here is reported by those who read the same later.
+        let is_journal_empty = read_whole(&**dir, starts::NAME, BadSectors::AreZeros)
+            .and_then(|content| Starts::latest(&content.unwrap_or_default(), salt))
+            .and_then(|starts| {
+                journal_end::is_empty_before_bad_sector(&**dir, salt, &starts, &checkpoint, &ring)
+            })
+            .unwrap_or(false);
+        Ok(Self {
+            dir: dir.clone(),
+            _lock: lock,
+            identity,
+            format,
+            salt,
+            checkpoint,
+            ring,
+            is_journal_empty,
+            data,
+        })
     }
 
     pub(crate) fn reader(&self) -> Reader {
-        Reader::new(self.ring.clone(), self.salt, &self.checkpoint)
+        let mut reader = Reader::new(self.ring.clone(), self.salt, &self.checkpoint);
+        reader.is_empty = self.is_journal_empty;
+        reader
     }
 
     /// All replicas after the last record of the journal.

@@ -8,11 +8,15 @@
 //! freed their slots.
 
 use crate::device::read_around_bad_sectors;
-use crate::format::BLOCK;
+use crate::format::checkpoint::Checkpoint;
 use crate::format::entry::{Cell, Entry};
 use crate::format::record::Record;
+use crate::format::starts::Starts;
+use crate::format::{BLOCK, Salt};
 use crate::journal::reader::Reader;
+use crate::journal::ring::Ring;
 use crate::space::slots::Slot;
+use crate::startup::open::read_checkpoint;
 use crate::{Error, Lsn};
 use quoin_disk::{Dir, File};
 use quoin_types::EXTENT_BYTES;
@@ -39,6 +43,22 @@ struct Placed {
 struct Gap {
     from: Lsn,
     until: Option<Lsn>,
+}
+
+/// Whether the journal is certain to have no records, but the block in which the first would begin cannot be read.
+pub(crate) fn is_empty_before_bad_sector(
+    dir: &dyn Dir,
+    salt: Salt,
+    starts: &Starts,
+    checkpoint: &Checkpoint,
+    ring: &Ring,
+) -> Result<bool, Error> {
+    // If the newer record of starts is lost, the older one may be of an earlier stop.
+    let has_stopped = starts.clean && starts.count == checkpoint.incarnation && ring.bytes() > 0;
+    Ok(has_stopped
+        && ring.is_bad(dir, checkpoint.position).map_err(Error::io("reading the journal"))?
+        // Likewise, this is the checkpoint of that stop only if the other one is not lost.
+        && read_checkpoint(dir, checkpoint.number + 1, salt)?.is_some())
 }
 
 /// Returns the last record that counts. Fails if a durable one is lost.

@@ -1,8 +1,8 @@
 //! Formats, opens and shuts down a disk.
 
-use super::recovery;
 use super::start_log::{StartLog, mark_failure};
 use super::upgrade::durable_format;
+use super::{journal_end, recovery};
 use crate::apply::queue::{ApplyQueue, BatchEnd};
 use crate::checkpoint::replay_cost::ReplayCost;
 use crate::checkpoint::state::Checkpoints;
@@ -195,6 +195,12 @@ impl Engine {
         let count = unopened.next_start_count();
         let Unopened { lock, dir, identity, salt, checkpoint, starts: last, capacity_bytes, uses_summary } =
             unopened;
+        let ring = Ring::open(&*dir, checkpoint.geometry)?;
+        // This comes first, because the new start replaces the record of the clean stop.
+        if journal_end::is_empty_before_bad_sector(&*dir, salt, &last, &checkpoint, &ring)? {
+            tracing::error!("the journal has a bad sector after its end; overwriting it");
+            ring.clear(checkpoint.position).map_err(Error::io("writing the journal"))?;
+        }
         let starts = StartLog::begin(&*dir, salt, last, count, boot, mark)?;
         let power_was_lost = starts.power_was_lost();
         let mut opened =
@@ -206,7 +212,6 @@ impl Engine {
 
         let device = Device::new(dir.clone());
         let format = durable_format(&*dir)?;
-        let ring = Ring::open(&*dir, checkpoint.geometry)?;
         let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA))?;
         data.expect_random_reads().map_err(Error::io(DATA))?;
         let Checkpoint { lsn, position, .. } = checkpoint;

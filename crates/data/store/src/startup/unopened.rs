@@ -49,6 +49,16 @@ impl Unopened {
         LastStart { count, mark }
     }
 
+    /// Whether the process of the last start has recorded its own end.
+    pub fn was_stopped(&self) -> bool {
+        self.starts.clean && self.starts.count == self.last_start().count
+    }
+
+    /// Whether the last start was under this boot of the kernel.
+    pub fn was_started_under(&self, boot: BootId) -> bool {
+        self.starts.boot == boot
+    }
+
     /// The number of the start that [`Unopened::open`] makes.
     pub fn next_start_count(&self) -> u64 {
         self.last_start().count + 1

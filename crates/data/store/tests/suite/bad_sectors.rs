@@ -1,7 +1,7 @@
 //! Blocks that the device cannot read (rule E9).
 
 use crate::common::*;
-use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
+use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation};
 use quoin_store::{Error, View};
 use quoin_types::{ExtentIndex, Seq};
 use std::ops::Range;
@@ -44,6 +44,14 @@ fn a_bad_sector_in_a_map_costs_only_its_entries() {
 }
 
 #[test]
+fn damaged_entries_do_not_hide_the_versions_of_the_others() {
+    let dir = stopped_disk();
+    let position = open(&dir.process_crash()).replica(ONE).unwrap().position;
+    dir.add_bad_sector("map.1", BAD).unwrap();
+    assert_eq!(open(&dir).version_bound(ONE).unwrap(), position);
+}
+
+#[test]
 fn replay_stores_an_entry_into_a_bad_sector() {
     let (dir, _, mut engine) = faulty_disk();
     write_each(&mut engine, [0], 5);
@@ -82,6 +90,52 @@ fn bad_sectors_where_nothing_is_needed_do_not_keep_a_disk_from_starting() {
         dir.add_bad_sector(name, block * BLOCK as u64).unwrap();
     }
     assert_eq!(read(&mut restart(&dir).1, ONE, 0, 1), [5]);
+}
+
+/// Makes every block of the journal a bad sector, whether it has a record or not.
+fn spoil_journal(dir: &MemDir) {
+    for name in dir.list().unwrap().iter().filter(|name| name.starts_with("journal.")) {
+        let length = dir.open(name, OpenMode::Existing).unwrap().len().unwrap();
+        (0..length).step_by(BLOCK).for_each(|at| dir.add_bad_sector(name, at).unwrap());
+    }
+}
+
+#[test]
+fn a_disk_that_was_stopped_cleanly_needs_nothing_of_its_journal() {
+    let dir = stopped_disk();
+    spoil_journal(&dir);
+    let offline: Arc<dyn Dir> = Arc::new(dir.clone());
+    assert_eq!(quoin_store::contents(&offline).unwrap().replicas.len(), 1);
+    let mut engine = open(&dir);
+    assert_eq!(read(&mut engine, ONE, 0, 1), [5]);
+    // The stop is no longer on record, and no batch has overwritten the block.
+    assert_eq!(read(&mut restart(&dir).1, ONE, 0, 1), [5]);
+}
+
+#[test]
+fn a_bad_sector_that_may_hide_a_record_is_not_taken_for_the_end_of_the_journal() {
+    // Each leaves a record of a clean stop, or a checkpoint, that is not the latest.
+    for (is_stopped, lost) in [(false, None), (false, Some("starts")), (true, Some("checkpoint"))] {
+        let mut refusals = 0;
+        for parity in 0..2 {
+            let dir = stopped_disk();
+            let mut engine = open(&dir);
+            write_each(&mut engine, [0], 6);
+            sync_only(&mut engine);
+            if is_stopped {
+                engine.shutdown().unwrap();
+            }
+            let dir = dir.process_crash();
+            spoil_journal(&dir);
+            match lost {
+                Some("starts") => dir.add_bad_sector("starts", parity * BLOCK as u64).unwrap(),
+                Some(name) => dir.add_bad_sector(&format!("{name}.{parity}"), 0).unwrap(),
+                None => {}
+            }
+            refusals += usize::from(matches!(start(Arc::new(dir), 1), Err(Error::Io { .. })));
+        }
+        assert_eq!(refusals, 2, "{lost:?}");
+    }
 }
 
 #[test]
