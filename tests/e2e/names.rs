@@ -4,8 +4,9 @@
 
 use crate::PATIENCE;
 use quoin_e2e::nbd::NbdError;
+use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Cluster, Nbd, Roles, until};
+use quoin_e2e::{Cluster, Nbd, Roles, program, run, until};
 
 const IN_USE: &str = "the name `host-1` is in use by another gateway";
 
@@ -85,4 +86,34 @@ fn a_storage_node_with_the_name_or_address_of_another_is_refused_and_nothing_is_
     let after = roles.status();
     assert_eq!(after["nodes"].as_array().map(Vec::len), Some(3), "{after}");
     assert!(after["nodes"].as_array().unwrap().iter().all(|node| node["health"] == "online"), "{after}");
+}
+
+#[test]
+fn a_copy_of_a_running_nodes_disk_is_refused_and_the_node_keeps_its_place() {
+    let mut roles = Roles::setup().open().start();
+    let [original, copy] = ["data/node-1", "data/copy"].map(|name| roles.beside(name));
+    roles.signal("node-1", Signal::STOP);
+    run(program("cp", &["--archive"]).arg(original).arg(copy), PATIENCE).ok();
+    roles.signal("node-1", Signal::CONT);
+    until(
+        "the node to report again",
+        PATIENCE,
+        || match &roles.json(&["node", "show", "node-1"])["health"] {
+            health if health == "online" => Ok(()),
+            health => Err(health.to_string()),
+        },
+    );
+
+    roles.start_process(
+        "storage-node",
+        "copy",
+        &format!("name = \"node-1\"\nlisten = \"{}\"", free_address()),
+    );
+    roles.finish("copy").code(1);
+    let log = roles.log("copy");
+    assert!(log.contains("with another copy of this disk") && !log.contains("wipe"), "{log}");
+
+    roles.terminate("node-1", PATIENCE).ok();
+    roles.start_node(1);
+    roles.until_ready();
 }

@@ -177,10 +177,12 @@ refusals! {
     StartCountNotAbove { name: String, disk: DiskId, start_count: u64, known: u64 } = Precondition, "start_count_not_above",
         "disk {disk} of node `{name}` reports start {start_count}, but start {known} is already known: it was \
          rolled back or cloned",
-        "use the original disk as it is; a restored or copied disk must be wiped before it is used";
+        "start the node with the disk that it used last; keep this one until you have checked the volumes, because it \
+         may have writes that the other lacks";
     DiskCloned { name: String, disk: DiskId, start_count: u64 } = Precondition, "disk_cloned",
         "start {start_count} of disk {disk} of node `{name}` was made by another copy of it: the disk was cloned",
-        "use the original disk as it is; a restored or copied disk must be wiped before it is used";
+        "start the node with the disk that it used last; keep this one until you have checked the volumes, because it \
+         may have writes that the other lacks";
     DiskReplaced { name: String, disk: String, known: DiskId, replicas: usize } = Precondition, "disk_replaced",
         "node `{name}` came with {disk}, but its copies ({replicas}) are on disk {known}",
         "mount the old disk; if it is lost, run `quoin disk replace` with the node's name, and start the node \

@@ -65,7 +65,7 @@ pub(super) async fn start(
         failed => failed,
     };
     let unopened = unopened.map_err(disk_error(config))?;
-    register(&managers, &agent::ask_to_start(&process, &unopened), may_join(config)).await?;
+    register(&managers, &agent::ask_to_start(&process, &unopened, boot), may_join(config)).await?;
     let options = Options {
         journal_file_bytes: config.journal_file_bytes,
         journal_files: config.journal_files,

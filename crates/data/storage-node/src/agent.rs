@@ -5,7 +5,7 @@ use crate::node::Node;
 use crate::space_reports::SpaceReports;
 use quoin_api::v1::{HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest};
 use quoin_store::{DiskFormat, Engine, Unopened};
-use quoin_types::{Moment, ReplicaId};
+use quoin_types::{BootId, Moment, ReplicaId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -20,9 +20,14 @@ pub fn ask_to_format(process: &RegisterNodeRequest) -> RegisterNodeRequest {
 }
 
 /// The request for permission to start a disk. Nothing on the disk may change before it is granted (rule C2).
-pub fn ask_to_start(process: &RegisterNodeRequest, disk: &Unopened) -> RegisterNodeRequest {
-    let (asks, last_mark) = (true, disk.last_start().mark.0.to_vec());
-    RegisterNodeRequest { asks, last_mark, ..with_disk(process, disk.identity(), disk.next_start_count()) }
+pub fn ask_to_start(process: &RegisterNodeRequest, disk: &Unopened, boot: BootId) -> RegisterNodeRequest {
+    RegisterNodeRequest {
+        asks: true,
+        last_mark: disk.last_start().mark.0.to_vec(),
+        was_stopped: disk.was_stopped(),
+        has_rebooted: !disk.was_started_under(boot),
+        ..with_disk(process, disk.identity(), disk.next_start_count())
+    }
 }
 
 /// The request to accept a disk's start. Nothing may be served before it is granted (rule C2).

@@ -60,7 +60,8 @@ pub(crate) struct GatewayClaimant<'a> {
 }
 
 impl Live {
-    /// Whether a storage node may have its name and address. With its own disk, a node always gets its name back.
+    /// Whether a storage node may have its name and address. For one that comes with its own disk, see
+    /// [`Live::is_still_running`].
     pub(crate) fn claim_of_node(&mut self, state: &State, claimant: NodeClaimant<'_>) -> Claim {
         let since = self.first_claim(claimant.instance, claimant.name);
         if let Some(newcomer) = self.newcomers.get_mut(&claimant.instance) {
@@ -89,6 +90,13 @@ impl Live {
             allowed && other.disk != claimant.disk && (other.name == claimant.name || same_address)
         };
         if self.newcomers.values().any(is_rival) { Claim::NotKnownYet } else { claim }
+    }
+
+    /// Whether a node's present process has reported since another one first asked for its place; `None` while it
+    /// still may.
+    pub(crate) fn is_still_running(&mut self, node: &Node, other: InstanceId) -> Option<bool> {
+        let since = self.first_claim(other, &node.name);
+        self.is_alive(node, since)
     }
 
     /// The node is about to be registered. Until the state shows that, no other one gets the name.

@@ -53,6 +53,7 @@ mod sizes;
 mod space;
 mod standby_groups;
 mod standbys;
+mod starts;
 mod status;
 mod turns;
 mod usage;

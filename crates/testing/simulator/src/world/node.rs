@@ -238,7 +238,7 @@ impl World {
         };
         let registration = match (&process.volatile.opened, &process.volatile.unopened) {
             (Some((engine, _)), _) => agent::report_start(&own, engine),
-            (None, Some(disk)) => agent::ask_to_start(&own, disk),
+            (None, Some(disk)) => agent::ask_to_start(&own, disk, self.boot_of(index)),
             (None, None) => agent::ask_to_format(&own),
         };
         self.call_manager(Process::Node(index), Request::RegisterNode(registration));

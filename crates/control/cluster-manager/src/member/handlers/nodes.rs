@@ -84,7 +84,7 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
     let node = register_command(request, this, cx.state.supports(Feature::Machines))?;
     if request.asks {
         check_next_start(cx.state, &node, start_mark(&request.last_mark)?)?;
-        return Ok(Step::Answer(reply(this, NodeId(0))));
+        return Ok(running_original(request, cx)?.unwrap_or(Step::Answer(reply(this, NodeId(0)))));
     }
     let known = cx.state.node_named(&node.name).filter(|known| is_same(known, &node)).map(|known| known.id);
     match known {
@@ -113,13 +113,53 @@ fn name_conflict(
         Claim::Free => Ok(None),
         Claim::NotKnownYet => Ok(Some(Step::Wait(Until::Decidable))),
         Claim::Taken(by) => {
-            tracing::warn!(node = name, address, "a storage node is refused: {by}");
-            let holder = cx.state.node_named(name).map(|node| node.id);
-            cx.live.node_refused(&format!("{name} at {address}"), holder, by.clone());
             let hint = "every storage node has its own `name`, and an address (`advertise`, or else `listen`) that leads to it alone";
-            Err(Refused::new(RefusalKind::AlreadyExists, "name_taken", by, hint))
+            Err(refuse_rival(request, "name_taken", by, hint, cx))
         }
     }
+}
+
+/// C2: the next step if the disk may be a copy of one whose node still runs. Such a copy looks like a disk after a crash.
+fn running_original(
+    request: &v1::RegisterNodeRequest,
+    cx: &mut Context<'_>,
+) -> Result<Option<Step<v1::RegisterNodeReply>>, Refused> {
+    let known = cx.state.node_named(&request.name).filter(|known| known.disk.0.as_slice() == request.disk);
+    let Some((known, instance)) = known.zip(InstanceId::from_slice(&request.instance)) else {
+        return Ok(None);
+    };
+    // Under one kernel, two processes have neither the same directory nor the same address.
+    let is_restart = !request.has_rebooted && known.data_address == request.data_address;
+    if is_restart || request.was_stopped {
+        return Ok(None);
+    }
+    match cx.live.is_still_running(known, instance) {
+        Some(false) => Ok(None),
+        None => Ok(Some(Step::Wait(Until::Decidable))),
+        Some(true) => {
+            let why = format!(
+                "storage node `{}` is running at {} with another copy of this disk",
+                known.name, known.data_address
+            );
+            let hint = "the running node keeps its place; do not start this copy again, because it lacks what has been written since it was made";
+            Err(refuse_rival(request, "disk_in_use", why, hint, cx))
+        }
+    }
+}
+
+/// Refuses a process for the sake of another one that runs, and lets `quoin status` tell the two apart.
+fn refuse_rival(
+    request: &v1::RegisterNodeRequest,
+    code: &'static str,
+    why: String,
+    hint: &str,
+    cx: &mut Context<'_>,
+) -> Refused {
+    let (name, address) = (&request.name, &request.data_address);
+    tracing::warn!(node = name, address, "a storage node is refused: {why}");
+    let holder = cx.state.node_named(name).map(|node| node.id);
+    cx.live.node_refused(&format!("{name} at {address}"), holder, why.clone());
+    Refused::new(RefusalKind::AlreadyExists, code, why, hint)
 }
 
 fn registered(
