@@ -99,3 +99,30 @@ fn copies_that_return_after_a_salvage_take_its_history_although_theirs_is_longer
     let read: Vec<_> = (0..3).map(|index| nbd.read(index * MIB, 65_536).unwrap()).collect();
     assert!(read == [block(1), block(3), block(0)]);
 }
+
+#[test]
+fn a_rollback_after_a_salvage_from_a_copy_that_was_catching_up_gives_the_snapshot() {
+    const SIZE: usize = 16 * MIB as usize;
+    let dev = Dev::start(&["--size", "64MiB"]);
+    let mut pair = rebooted_pair(&dev);
+    pair.write_fua(0, &vec![1; SIZE]).unwrap();
+    dev.quoin(&["snapshot", "create", "pair", "good"]).ok();
+    until_in_sync(&dev, "pair", 2);
+    dev.control("stop", "storage-node-3").ok();
+    (0..2).for_each(|_| pair.write_fua(0, &vec![2; SIZE]).unwrap());
+    // The next gateway does not have these writes in memory, so the copy must pull them.
+    drop(pair);
+    dev.replace("gateway-1", Signal::TERM);
+    dev.restart_with("storage-node-3", "resync_rate", Some("'256KiB/s'"));
+    until("the copy to be mixed", PATIENCE, || {
+        let pulled = dev.node_metric(3, "resync_pulled_bytes_total")?;
+        if pulled >= MIB as f64 { Ok(()) } else { Err(format!("{pulled} bytes")) }
+    });
+    dev.kill_node(2);
+
+    until_said(&dev, "volume pair: bring back");
+    dev.quoin(&["volume", "salvage", "pair", "--yes"]).ok();
+    dev.quoin(&["volume", "rollback", "pair", "good", "--yes"]).ok();
+    let read = dev.try_nbd("pair").unwrap().read(0, SIZE as u32).unwrap();
+    assert_eq!(read.iter().filter(|byte| **byte != 1).count(), 0, "bytes that are not the snapshot's");
+}

@@ -51,6 +51,7 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
             history: history.clone(),
             expect: point,
             allow_mixed: true,
+            skips: 0,
         }),
         Message::Settle(Settle { replica, epoch, seq }),
         Message::Write(Write { replica, epoch, seq, offset, checksums: block_checksums(&data), data }),

@@ -314,6 +314,9 @@ fn put_open_reply(reply: &OpenReply, out: &mut BytesMut) -> u8 {
         out.put_u64_le(report.lease_remainder.as_nanos() as u64);
         out.flag(report.mixed);
         out.flag(report.shaken);
+        if let Some(bound) = report.version_bound {
+            out.put_u64_le(bound.0);
+        }
     });
     kind::OPEN_REPLY
 }
@@ -324,6 +327,9 @@ fn put_start_epoch(start: &StartEpoch, out: &mut BytesMut) -> u8 {
     out.history(&start.history);
     out.point(start.expect);
     out.flag(start.allow_mixed);
+    if start.skips > 0 {
+        out.put_u64_le(start.skips);
+    }
     kind::START_EPOCH
 }
 
@@ -570,6 +576,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
                     lease_remainder: Duration::from_nanos(f.u64()?),
                     mixed: f.flag()?,
                     shaken: f.flag()?,
+                    version_bound: if f.is_empty() { None } else { Some(f.seq()?) },
                 })
             })?,
         }),
@@ -579,6 +586,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             history: f.history()?,
             expect: f.point()?,
             allow_mixed: f.flag()?,
+            skips: if f.is_empty() { 0 } else { f.u64()? },
         }),
         kind::START_EPOCH_REPLY => Message::StartEpochReply(StartEpochReply {
             replica: f.replica()?,

@@ -202,6 +202,8 @@ pub struct ReplicaReport {
     pub mixed: bool,
     /// Whether it may have lost accepted writes to a loss of power (rule A2).
     pub shaken: bool,
+    /// A version that none of its extents exceeds (rule A6). `None` from an older node, which cannot skip seqs.
+    pub version_bound: Option<Version>,
 }
 
 /// Why a replica refuses.
@@ -248,6 +250,8 @@ pub struct StartEpoch {
     pub expect: Point,
     /// Whether the replica may be mixed, because the authority was.
     pub allow_mixed: bool,
+    /// How many of the epoch's first seqs count as used, because extents may have them as versions (rule A6).
+    pub skips: u64,
 }
 
 /// Answer to [`StartEpoch`], sent when the start is durable.

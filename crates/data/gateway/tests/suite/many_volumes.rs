@@ -104,6 +104,7 @@ impl Shard {
                     lease_remainder: Duration::ZERO,
                     mixed: false,
                     shaken: false,
+                    version_bound: Some(Seq::ZERO),
                 });
                 self.send(node, Message::OpenReply(OpenReply { replica: open.replica, epoch, result }));
             }

@@ -123,6 +123,7 @@ impl Gateway {
                             lease_remainder: Duration::ZERO,
                             mixed: false,
                             shaken: false,
+                            version_bound: Some(Seq::ZERO),
                         };
                         let (replica, epoch) = (open.replica, open.epoch);
                         let reply = OpenReply { replica, epoch, result: Ok(report) };

@@ -188,7 +188,8 @@ impl Replica {
         Ok(self.persist(None))
     }
 
-    /// What it has, as the answer to [`Open`]. A mixed replica reports its common point (rule A3).
+    /// What it has, as the answer to [`Open`]. A mixed replica reports its common point (rule A3). Only the
+    /// disk engine knows the versions, so the caller adds their bound.
     pub fn report(&self, now: Moment) -> ReplicaReport {
         let (history, last) = match self.meta.mixed {
             Some(common) => (truncated(&self.meta.history, common), common.seq),
@@ -200,6 +201,7 @@ impl Replica {
             lease_remainder: self.leases.remainder(now, self.meta.promise.instance),
             mixed: self.meta.mixed.is_some(),
             shaken: self.meta.shaken,
+            version_bound: None,
         }
     }
 
@@ -229,9 +231,10 @@ impl Replica {
         if !well_formed || mixed || self.state() != start.expect {
             return Err(Refusal::WrongState);
         }
+        let position = start.expect.seq.0.checked_add(start.skips).map(Seq).ok_or(Refusal::WrongState)?;
         self.meta.history.clone_from(&start.history);
-        self.complete(start.expect.seq);
-        Ok(Some(self.persist(Some(start.expect.seq))))
+        self.complete(position);
+        Ok(Some(self.persist(Some(position))))
     }
 
     /// Decides whether to append a write or zero. The caller appends it and calls [`Replica::appended`].

@@ -1,4 +1,4 @@
-//! Attaching and taking over: from promises to a started epoch (rules A1–A3).
+//! Attaching and taking over: from promises to a started epoch (rules A1–A3, A6).
 
 use super::voter::{PullKind, Stage, Voter};
 use super::{Links, Obstacle, Phase, Segment};
@@ -21,6 +21,19 @@ pub(super) struct Base {
     pub(super) expect: Point,
     /// Whether the authority was mixed.
     pub(super) mixed: bool,
+    /// A6: the seq after which the epoch's writes are numbered. It is not below that of `expect`.
+    pub(super) position: Seq,
+}
+
+impl Base {
+    fn skips(&self) -> u64 {
+        self.position.0 - self.expect.seq.0
+    }
+
+    /// Whether a replica that is in the expected state would be at `position` after `StartEpoch`.
+    pub(super) fn suits(&self, report: &ReplicaReport) -> bool {
+        self.skips() == 0 || report.version_bound.is_some()
+    }
 }
 
 impl Segment {
@@ -43,6 +56,7 @@ impl Segment {
         if let Some(reason) = self.impossible(&report).or_else(|| self.broken_promise(index, &report)) {
             return self.voters[index].fail(reason);
         }
+        self.voters[index].version_bound = report.version_bound;
         self.voters[index].enter(Stage::Opened(report));
         let is_over = |obstacle: &mut Obstacle| {
             matches!(obstacle, Obstacle::NotCreated | Obstacle::HigherGeneration | Obstacle::NoAnswer)
@@ -74,7 +88,7 @@ impl Segment {
         }
         match reply.result {
             Ok(()) => {
-                let position = base.expect.seq;
+                let position = base.position;
                 self.voters[index].go_live(position, position);
                 self.went_live(index, now, links);
             }
@@ -164,8 +178,9 @@ impl Segment {
         let end = end_point(&report.history, report.last);
         let epoch_max = if self.base.is_some() { self.config.epoch } else { self.config.epoch.previous() };
         let first_max = report.history.last().map_or(1, |start| start.first.0);
-        let possible = end.epoch <= epoch_max && report.last < SEQ_MAX && first_max <= report.last.0 + 1;
-        (!possible).then(|| format!("it reports an impossible write: {} of epoch {}", end.seq, end.epoch))
+        let highest = report.last.max(report.version_bound.unwrap_or_default());
+        let possible = end.epoch <= epoch_max && highest < SEQ_MAX && first_max <= report.last.0 + 1;
+        (!possible).then(|| format!("it reports an impossible write: {highest} of epoch {}", end.epoch))
     }
 
     /// W3: how a replica has broken its promise, if it lacks what it had made durable in this epoch.
@@ -264,20 +279,27 @@ impl Segment {
     /// Step 5: starts the epoch once a majority is in the authority's state. This is final: an epoch has one start.
     fn start_if_majority(&mut self, authority: usize, now: Moment, links: &mut dyn Links) {
         let leader = self.voters[authority].config.replica;
-        let equal =
-            self.is_majority(|voter| matches!(voter.stage(), Stage::Equal) || voter.config.replica == leader);
-        let Some(report) = self.report_of(authority).filter(|_| equal) else { return };
+        let is_equal =
+            |voter: &Voter| matches!(voter.stage(), Stage::Equal) || voter.config.replica == leader;
+        let Some(report) = self.report_of(authority).filter(|_| self.is_majority(is_equal)) else { return };
         if self.phase != (Phase::Recovering { authority }) {
             return;
         }
         let expect = end_point(&report.history, report.last);
         let history = started(&report.history, expect.seq, self.config.epoch);
-        let base = Base { history, expect, mixed: report.mixed };
+        // A6: an older node would not skip any seq, and so the others cannot either.
+        let mut bounds = self.voters.iter().filter(|voter| is_equal(voter)).map(|voter| voter.version_bound);
+        let position =
+            bounds.try_fold(expect.seq, |high, bound| Some(high.max(bound?))).unwrap_or(expect.seq);
+        let base = Base { history, expect, mixed: report.mixed, position };
+        if base.mixed && base.skips() > 0 {
+            quoin_types::mark!("attach.mixed_authority_has_later_versions");
+        }
         if self.lossy {
             quoin_types::mark!("attach.lossy");
         }
-        self.log = super::Log::new(expect.seq.next());
-        (self.committed, self.durable) = (expect.seq, expect.seq);
+        self.log = super::Log::new(position.next());
+        (self.committed, self.durable) = (position, position);
         self.voters[authority].enter(Stage::Equal);
         self.base = Some(base);
         self.phase = Phase::Starting;
@@ -305,6 +327,7 @@ impl Segment {
                 history: base.history.clone(),
                 expect: base.expect,
                 allow_mixed: base.mixed,
+                skips: base.skips(),
             }),
         );
     }

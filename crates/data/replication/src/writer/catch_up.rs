@@ -111,7 +111,7 @@ impl Segment {
             if end.seq.next() >= self.log.floor() && self.voters[index].catch_up != CatchUp::Round {
                 return self.resend(index, end.seq, shaken, now, links);
             }
-        } else if end == base.expect && self.log.floor() == base.expect.seq.next() {
+        } else if end == base.expect && self.log.floor() == base.position.next() && base.suits(report) {
             // Equal ends are equal states only if neither is mixed, or if this attach has made them equal.
             let in_state = self.voters[index].in_base_state || (!mixed && !base.mixed);
             if in_state {

@@ -38,7 +38,10 @@ impl Segment {
             Some((self.config.epoch, base.expect.seq.next())),
             "A1: the epoch follows its base"
         );
-        assert!(self.durable >= base.expect.seq, "A2: the base counts as durable");
+        assert!(
+            self.durable >= base.position && base.position >= base.expect.seq,
+            "A2: the base counts as durable"
+        );
         assert!(!self.lossy || self.loss_recorded, "A2: a lossy attachment has begun off the record");
     }
 

@@ -3,7 +3,7 @@
 
 use super::progress::Progress;
 use super::stream::Stream;
-use quoin_types::{Moment, NodeId, ReplicaId, ReplicaRole, Seq};
+use quoin_types::{Moment, NodeId, ReplicaId, ReplicaRole, Seq, Version};
 use quoin_wire::{DiskFault, ReplicaReport, Source};
 use std::time::Duration;
 
@@ -107,6 +107,8 @@ pub(crate) struct Voter {
     pub(crate) requested_at: Moment,
     /// Whether it is in the state that the epoch starts from: found there or brought there (attach, step 4).
     pub(crate) in_base_state: bool,
+    /// A6: as in its last report.
+    pub(crate) version_bound: Option<Version>,
     /// As the authority of this attach, it could not deliver what the others lack because of its disk. So it counts as
     /// not having answered: a majority of the others has everything acknowledged (rule A2).
     pub(crate) unfit: bool,
@@ -139,6 +141,7 @@ impl Voter {
             shaken_until: None,
             requested_at: Moment::ZERO,
             in_base_state: false,
+            version_bound: None,
             unfit: false,
             catch_up: CatchUp::ResendOrJoin,
             failed_source: None,

@@ -119,7 +119,7 @@ proptest! {
                 1 => {
                     let (expect, epoch) = (Point { epoch: Epoch(b), seq: Seq(c) }, Epoch(2));
                     let (id, history) = (ReplicaId(0), other.history);
-                    let start = StartEpoch { replica: id, epoch, history, expect, allow_mixed: flag };
+                    let start = StartEpoch { replica: id, epoch, history, expect, allow_mixed: flag, skips: 0 };
                     let _ = replica.start_epoch(session, &start);
                 }
                 2 => if replica.take(session, Epoch(2), Seq(a)).is_ok_and(|take| take == quoin_replication::replica::Take::Append) {

@@ -10,3 +10,4 @@ mod room;
 mod rules;
 mod snapshots;
 mod support;
+mod versions;

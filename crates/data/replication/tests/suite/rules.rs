@@ -443,6 +443,7 @@ fn a2_only_a_started_epoch_ends_being_shaken() {
         history: report(&[(1, 1), (2, 6)], 0).history,
         expect: Point { epoch: Epoch(1), seq: Seq(5) },
         allow_mixed: false,
+        skips: 0,
     };
     assert!(!replica.start_epoch(session, &start).unwrap().unwrap().meta.shaken);
 }
@@ -636,6 +637,7 @@ fn a_replica_that_pulls_cannot_start_an_epoch() {
         history: report(&[(1, 1), (2, 4)], 0).history,
         expect: Point { epoch: Epoch(1), seq: Seq(3) },
         allow_mixed: true,
+        skips: 0,
     };
     assert_eq!(replica.start_epoch(session, &start), Err(Refusal::WrongState));
 }

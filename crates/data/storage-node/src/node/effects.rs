@@ -4,7 +4,7 @@ use super::stopwatch::Stopwatch;
 use super::{Fatal, Node, Output};
 use quoin_store::Lsn;
 use quoin_types::{Epoch, Moment, ReplicaId, Seq, SessionId};
-use quoin_wire::{Message, OpenReply, ResyncReport, ResyncState, StartEpochReply};
+use quoin_wire::{Message, OpenReply, ReplicaReport, ResyncReport, ResyncState, StartEpochReply};
 use std::collections::VecDeque;
 
 /// What happens when a record is durable.
@@ -115,7 +115,9 @@ impl Node {
             return;
         }
         replica.made_durable(replica.position());
-        let reply = OpenReply { replica: id, epoch, result: Ok(replica.report(now)) };
+        let report =
+            ReplicaReport { version_bound: self.engine.version_bound(id).ok(), ..replica.report(now) };
+        let reply = OpenReply { replica: id, epoch, result: Ok(report) };
         self.send(session, Message::OpenReply(reply));
     }
 }

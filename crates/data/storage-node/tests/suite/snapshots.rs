@@ -178,6 +178,7 @@ fn n4_an_epoch_that_starts_from_a_mixed_state_keeps_nothing_beyond_it() {
         history: vec![first, start],
         expect: Point { epoch: Epoch(1), seq: Seq(2) },
         allow_mixed: true,
+        skips: 0,
     }));
     assert_eq!(test.snapshots(), [(10, 2)]);
 }

@@ -4,6 +4,7 @@
 use crate::Error;
 use crate::engine::Engine;
 use crate::format::entry::{Entry, MapId};
+use crate::maps::map_file::extents_of;
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::replica::Replica;
 use crate::maps::view::View;
@@ -109,6 +110,22 @@ impl Engine {
             })?;
         }
         Ok(found)
+    }
+
+    /// A version that no extent of the replica exceeds, apart from those whose entry is damaged (rule A6).
+    pub fn version_bound(&self, id: ReplicaId) -> Result<Version, Error> {
+        let replica = self.replica_ref(id)?;
+        let all = 0..replica.map.extents();
+        let of_chunk = |chunk: u32| match replica.map.bound(chunk) {
+            // A damaged entry has hidden the bound of the others.
+            Seq(u64::MAX) => {
+                let entries =
+                    extents_of(chunk, &all).filter_map(|extent| replica.own(ExtentIndex(extent)).ok());
+                entries.map(|entry| entry.version).max()
+            }
+            bound => Some(bound),
+        };
+        Ok(replica.map.chunks_in_use(&all).into_iter().filter_map(of_chunk).max().unwrap_or_default())
     }
 
     /// How many extents have a version above `since` in this view.

@@ -178,7 +178,7 @@ fn a_start_of_an_epoch() {
         [(1, 1), (4, 12)].map(|(epoch, first)| EpochStart { epoch: Epoch(epoch), first: Seq(first) });
     let expected = Point { epoch: Epoch(1), seq: Seq(11) };
     let (replica, epoch, history) = (ReplicaId(2), Epoch(4), history.to_vec());
-    let start = StartEpoch { replica, epoch, history, expect: expected, allow_mixed: false };
+    let start = StartEpoch { replica, epoch, history, expect: expected, allow_mixed: false, skips: 0 };
     expect(&Message::StartEpoch(start), include_str!("golden/start-epoch.hex"), 0);
 }
 

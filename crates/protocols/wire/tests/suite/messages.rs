@@ -125,12 +125,13 @@ fn session_messages() -> impl Strategy<Value = Message> {
 
 fn attach_messages() -> impl Strategy<Value = Message> {
     let open = (replica(), any::<(u64, u32, u64, [u8; 16])>(), epoch(), proptest::option::of(holder()));
-    let report =
-        (history(), seq(), any::<u64>(), any::<(bool, bool)>()).prop_map(|(history, last, nanos, flags)| {
+    let report = (history(), seq(), any::<(u64, bool, bool)>(), proptest::option::of(seq())).prop_map(
+        |(history, last, (nanos, mixed, shaken), version_bound)| {
             let lease_remainder = Duration::from_nanos(nanos);
-            ReplicaReport { history, last, lease_remainder, mixed: flags.0, shaken: flags.1 }
-        });
-    let start = (replica(), epoch(), history(), point(), any::<bool>());
+            ReplicaReport { history, last, lease_remainder, mixed, shaken, version_bound }
+        },
+    );
+    let start = (replica(), epoch(), history(), point(), any::<bool>(), 0..3_u64);
     prop_oneof![
         open.prop_map(|(replica, (volume, index, generation, instance), epoch, void)| {
             let segment = SegmentId { volume: VolumeId(volume), index };
@@ -139,8 +140,8 @@ fn attach_messages() -> impl Strategy<Value = Message> {
         }),
         (replica(), epoch(), proptest::result::maybe_ok(report, refusal()))
             .prop_map(|(replica, epoch, result)| Message::OpenReply(OpenReply { replica, epoch, result })),
-        start.prop_map(|(replica, epoch, history, expect, allow_mixed)| {
-            Message::StartEpoch(StartEpoch { replica, epoch, history, expect, allow_mixed })
+        start.prop_map(|(replica, epoch, history, expect, allow_mixed, skips)| {
+            Message::StartEpoch(StartEpoch { replica, epoch, history, expect, allow_mixed, skips })
         }),
         (replica(), epoch(), proptest::result::maybe_ok(Just(()), refusal())).prop_map(
             |(replica, epoch, result)| {

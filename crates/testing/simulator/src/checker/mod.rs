@@ -40,6 +40,7 @@ mod survivors_are_whole;
 mod swaps_are_atomic;
 pub(crate) mod turns_are_orderly;
 pub(crate) mod turns_go_on;
+mod versions_are_not_ahead;
 mod volume;
 mod volumes_are_isolated;
 pub(crate) mod volumes_share_fairly;
@@ -272,6 +273,8 @@ impl Observer {
             }
             Message::StartEpochReply(reply) if reply.result.is_ok() => {
                 self.memory.started(reply.replica, reply.epoch);
+                let check = |node| versions_are_not_ahead::check(node, reply.replica);
+                self.note(process.node.as_ref().map_or(Ok(()), check));
             }
             Message::OpenReply(reply) => {
                 let disk = process.node.as_ref().map(|node| node.identity().disk).unwrap_or_default();

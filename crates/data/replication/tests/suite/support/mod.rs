@@ -88,7 +88,14 @@ pub(crate) fn config(epoch: u64, voters: Vec<VoterConfig>, retained_bytes_max: u
 pub(crate) fn report(history: &[(u64, u64)], last: u64) -> ReplicaReport {
     let start = |(epoch, first): &(u64, u64)| EpochStart { epoch: Epoch(*epoch), first: Seq(*first) };
     let history = history.iter().map(start).collect();
-    ReplicaReport { history, last: Seq(last), lease_remainder: Duration::ZERO, mixed: false, shaken: false }
+    ReplicaReport {
+        history,
+        last: Seq(last),
+        lease_remainder: Duration::ZERO,
+        mixed: false,
+        shaken: false,
+        version_bound: Some(Seq(last)),
+    }
 }
 
 /// Three voters, which were asked to promise the epoch.

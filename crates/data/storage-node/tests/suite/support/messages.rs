@@ -18,5 +18,5 @@ pub(crate) fn open(replica: ReplicaId, gateway: u8, epoch: Epoch) -> Open {
 /// The first epoch of a segment starts, with nothing written before it.
 pub(crate) fn start(replica: ReplicaId, epoch: Epoch) -> StartEpoch {
     let history = vec![EpochStart { epoch, first: Seq(1) }];
-    StartEpoch { replica, epoch, history, expect: Point::default(), allow_mixed: false }
+    StartEpoch { replica, epoch, history, expect: Point::default(), allow_mixed: false, skips: 0 }
 }
