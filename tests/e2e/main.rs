@@ -40,6 +40,7 @@ mod lifecycle;
 mod limits;
 mod lineage;
 mod long_requests;
+mod lost_blocks;
 mod machines;
 mod majority;
 mod managers;

@@ -18,14 +18,14 @@ const MAPPED_BYTES: usize = 1 << 20;
 const PLAN: Plan = Plan { clients: 2, blocks: 4096, reads_of_ten: 5, ..Plan::PLAIN };
 
 /// A storage node's files, for damaging them.
-struct Disk {
+pub(crate) struct Disk {
     dir: PathBuf,
     map: File,
     data: File,
 }
 
 impl Disk {
-    fn of(dev: &Dev, n: u32) -> Self {
+    pub(crate) fn of(dev: &Dev, n: u32) -> Self {
         let dir = dev.dir().join(format!("data/storage-node-{n}"));
         let names =
             fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -55,9 +55,20 @@ impl Disk {
     }
 
     /// Flips a bit of a block of an extent.
-    fn rot_block(&self, extent: u64, block: u64) {
+    pub(crate) fn rot_block(&self, extent: u64, block: u64) {
         let slot = until("an extent to be in its place", PATIENCE, || self.slot(extent));
         Self::flip(&self.data, slot * EXTENT + block * BLOCK as u64 + 1234);
+    }
+
+    /// The bytes of an extent's map entry.
+    pub(crate) fn entry(&self, extent: u64) -> [u8; 96] {
+        let mut entry = [0; 96];
+        self.map.read_exact_at(&mut entry, 4096 + extent * 96).unwrap();
+        entry
+    }
+
+    pub(crate) fn set_entry(&self, extent: u64, entry: &[u8; 96]) {
+        self.map.write_all_at(entry, 4096 + extent * 96).unwrap();
     }
 
     /// Flips a bit of an extent's map entry.
@@ -94,7 +105,7 @@ fn scrubbing_node(dev: &Dev) -> Background {
     node
 }
 
-fn until_metric(dev: &Dev, n: u32, name: &str, is_enough: impl Fn(f64) -> bool) {
+pub(crate) fn until_metric(dev: &Dev, n: u32, name: &str, is_enough: impl Fn(f64) -> bool) {
     until(&format!("{name} of node {n}"), PATIENCE, || {
         let value = dev.node_metric(n, name)?;
         if is_enough(value) { Ok(()) } else { Err(format!("{name} is {value}")) }
@@ -166,7 +177,7 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
     until_metric(&dev, 1, "scrub_laps_total", |laps| laps >= 2.0);
     dev.kill_node(2);
     Disk::of(&dev, 3).rot_block(extent, 1);
-    Disk::of(&dev, 1).rot_block(extent, 2);
+    Disk::of(&dev, 1).rot_block(extent, 1);
     until_metric(&dev, 1, "damaged_extents", |damaged| damaged == 1.0);
     let error = nbd.read(COLD.start, EXTENT as u32).map(drop).unwrap_err();
     assert!(matches!(error, NbdError::Answer(5)), "{error}");

@@ -12,7 +12,7 @@ fn block(value: u8) -> Vec<u8> {
 }
 
 /// Waits until `quoin status` says something.
-fn until_said(dev: &Dev, words: &str) {
+pub(crate) fn until_said(dev: &Dev, words: &str) {
     until(words, PATIENCE, || {
         let problems = dev.status()["problems"].to_string();
         if problems.contains(words) { Ok(()) } else { Err(problems) }
@@ -20,7 +20,7 @@ fn until_said(dev: &Dev, words: &str) {
 }
 
 /// Waits until so many copies of a volume vote and are in sync, and there are no others.
-fn until_in_sync(dev: &Dev, name: &str, copies: usize) {
+pub(crate) fn until_in_sync(dev: &Dev, name: &str, copies: usize) {
     until("all copies to be in sync", PATIENCE, || {
         let volume = dev.json(&["volume", "show", name]);
         let replicas = volume["segments"][0]["replicas"].as_array().expect("replicas");

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 pub(crate) type Fault = (&'static str, fn(&mut Injector<'_>) -> Outcome);
 
-pub(crate) const WITH_RESTARTS: [Fault; 7] = [
+pub(crate) const WITH_RESTARTS: [Fault; 10] = [
     ("kill a storage node", |it| {
         let node = it.random.pick(&NODES);
         it.kill(node)
@@ -36,6 +36,9 @@ pub(crate) const WITH_RESTARTS: [Fault; 7] = [
         it.cut_power(&Vec::from_iter(rack::processes().into_iter().filter(|name| *name != GATEWAYS[0])))
     }),
     ("change the CA", |it| it.change_ca()),
+    ("rot on a disk", |it| it.rot()),
+    ("revert a disk", |it| it.revert_disk()),
+    ("salvage a volume", |it| it.salvage()),
 ];
 
 pub(crate) const WITHOUT_RESTARTS: [Fault; 6] = [
@@ -65,7 +68,7 @@ pub(crate) struct Injector<'a> {
 
 impl Injector<'_> {
     /// Lets a fault last for longer than the three heartbeats after which it is noticed.
-    fn hold(&mut self, what: &str) {
+    pub(crate) fn hold(&mut self, what: &str) {
         self.site.timeline.note(&format!("  {what}"));
         think(Duration::from_millis(self.random.between(3500, 6000)));
         self.site.timeline.detail("the fault ends");

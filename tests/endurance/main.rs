@@ -3,6 +3,7 @@
 //! It runs in [rounds](round), and `docs/internals/endurance.md` describes them. Start it with `cargo xtask endurance`.
 
 mod cleanup;
+mod damage;
 mod deck;
 mod faults;
 mod operations;

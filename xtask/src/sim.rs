@@ -2,7 +2,7 @@
 
 use crate::{lint, threads, workspace};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// How many seeds of each scenario `cargo xtask test` runs. They begin at 0 in every run, so that an old bug does not
@@ -25,6 +25,14 @@ const SEEDS: &[(&str, &str)] = &[
     ("snapshots", "25"),
     ("readers", "25"),
     ("rotten-readers", "10"),
+    ("rot", "25"),
+    ("losses", "15"),
+    ("drops", "12"),
+    ("reverts", "12"),
+    ("salvages", "8"),
+    ("clones-salvages", "6"),
+    ("restores-salvages", "2"),
+    ("swarm", "25"),
     ("groups", "15"),
     ("regroups", "10"),
     ("setbacks", "15"),
@@ -86,6 +94,12 @@ const REGRESSIONS: &str = "crates/testing/simulator/seeds.txt";
 pub(crate) fn run(arguments: &[&str]) -> Result<(), String> {
     let mut command = workspace::cargo(&["run", "--profile", "sim", "--package", "quoin-simulator", "--"]);
     workspace::run(command.args(arguments))
+}
+
+/// Builds the optimized simulator, and returns its path.
+pub(crate) fn build() -> Result<PathBuf, String> {
+    workspace::run(&mut workspace::cargo(&["build", "--profile", "sim", "--package", "quoin-simulator"]))?;
+    Ok(workspace::target().join("sim").join("quoin-sim"))
 }
 
 /// Runs the entries of [`REGRESSIONS`] and the seeds of [`SEEDS`], and checks that they reach every mark. All scenarios

@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".quoin.v1.TokenContent",
         ".quoin.v1.AuthorityFiles",
     ]);
+    config.type_attribute(".quoin.v1.Comparison", "#[derive(Eq)]");
     let mut descriptors = protox::compile(files, [root])?;
     config.compile_fds(descriptors.clone())?;
     for file in &mut descriptors.file {

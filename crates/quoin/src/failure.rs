@@ -20,7 +20,7 @@ pub(crate) enum Kind {
     NotFound,
     /// Nobody answers, or too little of the cluster does. It may succeed later.
     Unavailable,
-    /// A disk or a backup was examined, and it is damaged.
+    /// A disk, a volume or a backup was examined, and it is damaged.
     Damaged,
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Template {
 pub(crate) fn template(is_newest: bool, is_clean: bool) -> &'static Template {
     static TEMPLATES: OnceLock<[[Template; 2]; 2]> = OnceLock::new();
     let make_all =
-        || [DiskFormat::V2, DiskFormat::V4].map(|format| [make(format, false), make(format, true)]);
+        || [DiskFormat::V2, DiskFormat::V5].map(|format| [make(format, false), make(format, true)]);
     &TEMPLATES.get_or_init(make_all)[usize::from(is_newest)][usize::from(is_clean)]
 }
 

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 /// The kinds that ask for nothing: a hello, a sync, a grant, returned memory, and a heartbeat, which is filtered.
 const HARMLESS: [u8; 5] = [1, 14, 28, 31, 38];
 /// The kinds that only storage nodes send.
-const REPLIES: [u8; 15] = [2, 4, 6, 10, 11, 13, 15, 18, 21, 23, 24, 27, 30, 34, 36];
+const REPLIES: [u8; 16] = [2, 4, 6, 10, 11, 13, 15, 18, 21, 23, 24, 27, 30, 34, 36, 40];
 
 /// A copy on a storage node, and what it takes to ask for it.
 #[derive(Clone, Copy)]
@@ -69,6 +69,7 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
             join_at: seq,
             source_mixed: false,
             source: source.clone(),
+            accepts_loss: false,
         }),
         Message::Repair(Repair { replica, epoch, extent, version: None, source, snapshot: None }),
         Message::BlockStatus(BlockStatus {
@@ -83,7 +84,24 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
         }),
         Message::ListSnapshots(header),
         Message::List(List { header, since: Seq(0), from: extent, max: 1, view: None }),
-        Message::Fetch(Fetch { header, extent, view: None }),
+        Message::Fetch(Fetch { header, extent, view: None, knows_loss: true }),
+        Message::Compare(Compare {
+            id,
+            replica,
+            epoch,
+            at: seq,
+            view: None,
+            first: extent,
+            count: 1,
+            question: Question::Extents,
+        }),
+        Message::Distrust(Distrust {
+            replica,
+            epoch,
+            view: None,
+            extent,
+            digest: Digest { version: Some(seq), content: 0 },
+        }),
         Message::Changes(Changes {
             id,
             replica,

@@ -41,7 +41,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         &[Admin],
         "Cluster",
         "RenameCluster ForgetSource DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
-         SalvageVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
+         SalvageVolume VerifyVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
          PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager",

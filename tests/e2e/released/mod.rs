@@ -37,17 +37,21 @@ fn assert_reads_back(dev: &Dev, sums: &mut Sums, snapshot: &str, sha256: &str) {
     sums.check(exported(dev, &["snapshot", "export", snapshot]), sha256, &format!("{snapshot} as a file"));
 }
 
-/// E8: the disks get format 3. Writes to `vol1` then borrow from slots that the release wrote, and a fold hands these on.
-fn works_in_the_new_format(dev: &Dev, nodes: u32) {
-    const BYTES: usize = 4 << 20;
+fn until_disks_are_migrated(dev: &Dev, nodes: u32) {
     for node in 1..=nodes {
         until("the disk to have the new format", PATIENCE, || {
             match dev.node_metric(node, "disk_format")? {
-                3.0 => Ok(()),
+                5.0 => Ok(()),
                 format => Err(format.to_string()),
             }
         });
     }
+}
+
+/// E8: the disks get the newest format. Writes to `vol1` then borrow from slots that the release wrote, and a fold hands these on.
+fn works_in_the_new_format(dev: &Dev, nodes: u32) {
+    const BYTES: usize = 4 << 20;
+    until_disks_are_migrated(dev, nodes);
     let (before, mut nbd) = (Content::of_export(dev, "vol1"), dev.nbd());
     let mut expected = nbd.read(0, BYTES as u32).unwrap();
     dev.quoin(&["snapshot", "create", "vol1", "upgraded"]).ok();

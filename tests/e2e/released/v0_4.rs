@@ -1,8 +1,8 @@
 //! The clusters that 0.4.0 wrote.
 
 use super::content::Content;
-use super::list;
 use super::v0_3::{self, backup, recorded_sums};
+use super::{list, until_disks_are_migrated};
 use quoin_e2e::released::facts;
 use quoin_e2e::{Cluster, Dev};
 use serde_json::Value;
@@ -32,7 +32,7 @@ fn has_its_facts(state: &str) {
         let is_change =
             |event: &Value| event["kind"] == "volume_minimum_changed" && event["subject"] == "pair";
         assert!(list(&events["events"]).iter().any(is_change), "{events}");
-        (1..=4).for_each(|node| assert_eq!(dev.node_metric(node, "disk_format"), Ok(3.0)));
+        until_disks_are_migrated(dev, 4);
         if state == "stopped" {
             let [before, now] = ["guest@first", "guest"].map(|export| read_all(dev, export));
             let sectors = before.chunks(SECTOR_BYTES).zip(now.chunks(SECTOR_BYTES));
@@ -62,7 +62,7 @@ fn after(steps: u16) -> Vec<u8> {
 fn a_disk_of_format_4_has_all_its_snapshots() {
     const SNAPSHOTS: u16 = 1024;
     let mut dev = Dev::start_with(&format!("{RELEASE}/format-4.tar.zst"), &["--size", "1MiB"]);
-    assert_eq!(dev.node_metric(1, "disk_format"), Ok(4.0));
+    until_disks_are_migrated(&dev, 1);
     let listed = dev.json(&["snapshot", "list", "vol1"]);
     let names: Vec<&str> =
         list(&listed["snapshots"]).iter().map(|one| one["name"].as_str().unwrap()).collect();

@@ -28,7 +28,7 @@ pub(crate) const SEEDS: u64 = 1000;
 const CANARY_SEEDS: u64 = 30;
 
 /// Parts of the simulator's messages, and the checkers that they come from. The first match counts.
-const CHECKERS: [(&str, &str); 44] = [
+const CHECKERS: [(&str, &str); 52] = [
     ("differs from its snapshot", "backups equal their snapshots"),
     ("is not whole", "backups are whole"),
     ("was reported as", "backups are listed as reported"),
@@ -72,6 +72,14 @@ const CHECKERS: [(&str, &str); 44] = [
     ("is still a member", "no amnesia"),
     ("continues alone", "survivors are whole"),
     ("which nobody wants", "no space leak"),
+    ("none of them was damaged", "losses are explained"),
+    ("copies had damage there", "losses are explained"),
+    ("dropped no write", "losses are explained"),
+    ("no write was dropped", "losses are explained"),
+    ("no disk was set back", "losses are explained"),
+    ("a request hangs", "liveness: a lost block stops nothing else"),
+    ("that must succeed", "liveness: a lost block stops nothing else"),
+    ("reverted disk is not noticed", "reverted disks are noticed"),
     ("a panic:", "an assertion"),
 ];
 

@@ -1,5 +1,6 @@
 //! `cargo xtask soak`: runs the endurance test, the simulator and the randomized tests with fresh seeds for some time, on
-//! all processors and with the programs that `cargo xtask test` builds. All other test runs use fixed seeds.
+//! all processors and with the programs that `cargo xtask test` builds. A long soak builds a quicker simulator. All other
+//! test runs use fixed seeds.
 //!
 //! Before each run it prints the command that repeats the run, so that a failure can be reproduced even if the machine
 //! crashes.
@@ -7,9 +8,11 @@
 pub(crate) mod endurance;
 mod suites;
 
-use crate::{checks, clock, threads, tools, workspace};
+use crate::{checks, clock, sim, threads, tools, workspace};
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::hash::{BuildHasher, RandomState};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use suites::{SUITES, Suite};
@@ -18,6 +21,11 @@ use suites::{SUITES, Suite};
 const ENDURANCE_SHARE: u64 = 3;
 /// Of the rest, the suites get the time of all processors divided by this, and at most one processor.
 const SUITES_SHARE: u32 = 4;
+/// From this length on, the optimized simulator repays its build.
+const OPTIMIZED_MINUTES_MIN: u64 = 60;
+/// The shares of the simulator's time, by how the names of scenarios begin, apart from `encrypted-`. The first match counts.
+const SHARES: [(&str, u32); 5] =
+    [("standbys-", 2), ("restores-", 1), ("backups-", 1), ("clones-", 2), ("", 6)];
 /// A seed of the simulator that takes this long hangs.
 const SEED_TIME_MAX: Duration = Duration::from_secs(600);
 /// The exit code with which `timeout` says that the time is over.
@@ -51,12 +59,12 @@ impl Run<'_> {
         }
     }
 
-    fn run(self) -> End {
+    fn run(self, simulator: &Path) -> End {
         println!("{}", self.command_line());
         match self {
             Self::Suite { suite, seed, limit } => self.judge(&mut suite.command(seed, limit)),
             Self::Simulator { scenario, seed } => {
-                let mut command = limited(workspace::built("quoin-sim"), SEED_TIME_MAX);
+                let mut command = limited(simulator, SEED_TIME_MAX);
                 self.judge(command.args(["--scenario", scenario, "--seed", &seed.to_string()]))
             }
         }
@@ -94,8 +102,8 @@ fn limited(program: impl AsRef<OsStr>, limit: Duration) -> Command {
 
 /// What is run, and for how long.
 struct Plan<'a> {
-    /// Each scenario's name, followed by its combinations.
-    scenarios: Vec<Vec<&'a str>>,
+    /// The names of all scenarios and their combinations.
+    scenarios: Vec<&'a str>,
     span: Duration,
     processors: u32,
 }
@@ -112,25 +120,42 @@ impl<'a> Plan<'a> {
         // A short soak does not get through the suites, so it must not always begin with the same.
         let first_suite = fresh_seed() as usize;
         let mut done = Vec::new();
+        let mut spent = BTreeMap::new();
         while elapsed() < self.span {
             let seed = fresh_seed();
             let limit = for_suites.saturating_sub(elapsed());
             let next = if processor == 0 && !limit.is_zero() {
                 Run::Suite { suite: &SUITES[(first_suite + done.len()) % SUITES.len()], seed, limit }
             } else {
-                Run::Simulator { scenario: self.draw_scenario(), seed }
+                Run::Simulator { scenario: self.draw_scenario(&spent), seed }
             };
+            let begun = elapsed();
             done.push((next, run(next)));
+            if let Run::Simulator { scenario, .. } = next {
+                *spent.entry(scenario).or_default() += elapsed() - begun;
+            }
         }
         done
     }
 
-    /// Half of the time it has no prefix, because such runs are much quicker.
-    fn draw_scenario(&self) -> &'a str {
-        let below = |bound: usize| fresh_seed() as usize % bound;
-        let names = &self.scenarios[below(self.scenarios.len())];
-        names[if below(2) == 0 { 0 } else { below(names.len()) }]
+    /// Takes the kind of scenario that is furthest behind its share, and of those any one that has had the least time.
+    fn draw_scenario(&self, spent: &BTreeMap<&str, Duration>) -> &'a str {
+        let time = |name: &str| spent.get(name).copied().unwrap_or_default();
+        let kind_time = |kind: usize| {
+            let total: Duration =
+                spent.iter().filter(|(name, _)| kind_of(name) == kind).map(|(_, time)| *time).sum();
+            total / SHARES[kind].1
+        };
+        let kind_times = Vec::from_iter((0..SHARES.len()).map(kind_time));
+        let rank = |name: &&str| (kind_times[kind_of(name)], time(name), fresh_seed());
+        self.scenarios.iter().copied().min_by_key(rank).expect("there are scenarios")
     }
+}
+
+/// The index of a scenario's entry in [`SHARES`].
+fn kind_of(scenario: &str) -> usize {
+    let name = scenario.strip_prefix("encrypted-").unwrap_or(scenario);
+    SHARES.iter().position(|(prefix, _)| name.starts_with(prefix)).expect("the last entry matches all")
 }
 
 /// It has 40 bits, because some tests calculate with their seeds.
@@ -158,15 +183,17 @@ pub(crate) fn run(minutes: u64) -> Result<(), String> {
 
 /// Runs the simulator and the suites.
 fn run_seeds(minutes: u64) -> Result<(), String> {
-    let list = workspace::output(Command::new(workspace::built("quoin-sim")).arg("--list"))?;
+    let simulator =
+        if minutes >= OPTIMIZED_MINUTES_MIN { sim::build()? } else { workspace::built("quoin-sim") };
+    let list = workspace::output(Command::new(&simulator).arg("--list"))?;
     let plan = Plan {
-        scenarios: list.lines().map(|line| line.split(' ').collect()).collect(),
+        scenarios: list.split_whitespace().collect(),
         span: Duration::from_secs(minutes.saturating_mul(60)),
         processors: threads::processors() as u32,
     };
     let processors = Vec::from_iter(0..plan.processors);
     let begun = clock::now();
-    let work = |processor: &u32| plan.work(*processor, || begun.elapsed(), |next| next.run());
+    let work = |processor: &u32| plan.work(*processor, || begun.elapsed(), |next| next.run(&simulator));
     summarize(&Vec::from_iter(threads::map(&processors, processors.len(), work).into_iter().flatten()))
 }
 
@@ -206,7 +233,7 @@ mod tests {
 
     /// A soak of 1,000 s, in which the suites never finish, and each seed fails after a second.
     fn soak(processors: u32) -> Vec<(Run<'static>, End)> {
-        let scenarios = vec![vec!["a", "clones-a"], vec!["b"]];
+        let scenarios = vec!["a", "clones-a", "b"];
         let plan = Plan { scenarios, span: Duration::from_secs(1000), processors };
         let work = |processor| {
             let elapsed = Cell::new(Duration::ZERO);
@@ -232,6 +259,28 @@ mod tests {
                 assert!(failures.contains(&format!("cargo xtask sim --scenario {name} --seed ")), "{name}");
             }
         }
+    }
+
+    #[test]
+    fn scenarios_share_the_time_however_long_their_seeds_take() {
+        let plan = Plan {
+            scenarios: vec!["a", "b", "encrypted-standbys-a"],
+            span: Duration::from_secs(800),
+            processors: 2,
+        };
+        let elapsed = Cell::new(Duration::ZERO);
+        let run = |next: Run<'_>| {
+            let is_quick = matches!(next, Run::Simulator { scenario: "a", .. });
+            elapsed.set(elapsed.get() + Duration::from_secs(if is_quick { 1 } else { 10 }));
+            End::Passed
+        };
+        let done = plan.work(1, || elapsed.get(), run);
+        let runs = |name: &&str| {
+            done.iter()
+                .filter(|(run, _)| matches!(run, Run::Simulator { scenario, .. } if scenario == name))
+                .count()
+        };
+        assert_eq!(Vec::from_iter(plan.scenarios.iter().map(runs)), [300, 30, 20]);
     }
 
     #[test]

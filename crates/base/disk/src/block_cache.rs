@@ -7,8 +7,6 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) const BLOCK_BYTES: usize = 4096;
-/// 32 MiB, which are the entries for 21 GiB of data.
-const PLACES: u64 = 8192;
 
 pub(crate) type Block = [u8; BLOCK_BYTES];
 
@@ -34,8 +32,9 @@ pub(crate) struct BlockCache {
 }
 
 impl BlockCache {
-    pub(crate) fn new() -> Self {
-        Self { places: (0..PLACES).map(|_| Mutex::default()).collect() }
+    pub(crate) fn new(places: usize) -> Self {
+        assert!(places >= 2 && places.is_power_of_two());
+        Self { places: (0..places).map(|_| Mutex::default()).collect() }
     }
 
     /// Copies a part of a block out. After a miss, read the block from its file and [`insert`](Self::insert) it.
@@ -66,7 +65,7 @@ impl BlockCache {
     /// Removes the blocks that these bytes of a file touch.
     pub(crate) fn forget(&self, file: u64, bytes: Range<u64>) {
         let blocks = bytes.start / BLOCK_BYTES as u64..bytes.end.div_ceil(BLOCK_BYTES as u64);
-        for block in blocks.clone().take(PLACES as usize) {
+        for block in blocks.clone().take(self.places.len()) {
             let mut place = self.place(Key { file, block });
             place.changes.0 += 1;
             place.content.take_if(|(found, _)| found.file == file && blocks.contains(&found.block));
@@ -75,8 +74,10 @@ impl BlockCache {
 
     /// The blocks of one file follow each other, and the golden ratio spreads the beginnings of the files evenly.
     fn place(&self, key: Key) -> MutexGuard<'_, Place> {
-        let first = key.file.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - PLACES.ilog2());
-        self.places[((first + key.block) % PLACES) as usize].lock().unwrap_or_else(PoisonError::into_inner)
+        let first = key.file.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - self.places.len().ilog2());
+        self.places[(first + key.block) as usize & (self.places.len() - 1)]
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_block_that_was_written_during_its_read_is_not_kept() {
-        let cache = BlockCache::new();
+        let cache = BlockCache::new(8);
         let key = Key { file: 1, block: 7 };
         let missed_at = cache.get(key, 0, &mut []).unwrap_err();
         cache.update(key, 0, &[2]);
@@ -106,6 +107,6 @@ mod tests {
         let missed_at = cache.get(key, 0, &mut []).unwrap_err();
         cache.insert(key, Box::new([2; BLOCK_BYTES]), missed_at);
         assert!(cache.get(key, 0, &mut []).is_ok());
-        assert!(cache.get(Key { block: 7 + PLACES, ..key }, 0, &mut []).is_err());
+        assert!(cache.get(Key { block: 7 + 8, ..key }, 0, &mut []).is_err());
     }
 }

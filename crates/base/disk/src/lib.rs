@@ -14,6 +14,7 @@
 mod aio;
 mod aligned;
 mod block_cache;
+mod cached_map;
 mod direct;
 pub mod draft;
 mod faulty;
@@ -27,6 +28,7 @@ mod resident;
 mod write_out;
 
 pub use aligned::aligned_copy;
+pub use cached_map::MapCache;
 pub use faulty::{Effect, Fault, FaultyDir, Operation};
 pub use filesystem::Filesystem;
 pub use lock::{Lock, LockedFile, lock_file};

@@ -3,7 +3,7 @@
 use crate::direct::Direct;
 use crate::filesystem::{self, Filesystem};
 use crate::lock::{Lock, lock_file};
-use crate::os_map::{Maps, OsMap};
+use crate::os_map::Maps;
 use crate::write_out::{start_write_out, write_out};
 use crate::{Dir, File, OpenMode, Queueing};
 use quoin_os::landing::Landing;
@@ -89,7 +89,7 @@ impl Dir for OsDir {
     fn open_map(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let file = self.open_file(name, OpenMode::OpenOrCreate)?;
         let maps = self.maps.get_or_init(|| Maps::new(self.map_files_max, self.landing.clone()));
-        Ok(Arc::new(OsMap::new(file, self.path.join(name), maps.clone())))
+        Ok(maps.open(file, self.path.join(name)))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

@@ -1,14 +1,13 @@
 //! A [map](crate::Dir::open_map) on a real filesystem.
 //!
-//! Small reads go through the directory's [`BlockCache`]. The file stays open while descriptors are plentiful, and is
+//! Small reads go through the directory's [`MapCache`]. The file stays open while descriptors are plentiful, and is
 //! otherwise opened for each use. So a disk can be opened even if it has more maps than the process may have open files.
 
-use crate::block_cache::{BLOCK_BYTES, BlockCache, Key, parts};
 use crate::memory::concatenated;
 use crate::os::OsFile;
 use crate::resident::{Resident, is_missing};
 use crate::write_out::take_write_error;
-use crate::{File, is_lack_of_space};
+use crate::{File, MapCache, is_lack_of_space};
 use quoin_os::clock;
 use quoin_os::landing::Landing;
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
@@ -20,22 +19,23 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+/// 32 MiB, which are the entries for 21 GiB of data.
+const CACHED_BLOCKS: usize = 8192;
+
 /// What the maps of a directory share.
 pub(crate) struct Maps {
-    cache: BlockCache,
+    cache: Arc<MapCache>,
     descriptors_left: AtomicUsize,
-    opened: AtomicU64,
     landing: Arc<Landing>,
 }
 
 impl Maps {
     pub(crate) fn new(descriptors: usize, landing: Arc<Landing>) -> Arc<Self> {
-        Arc::new(Self {
-            cache: BlockCache::new(),
-            descriptors_left: descriptors.into(),
-            opened: 0.into(),
-            landing,
-        })
+        Arc::new(Self { cache: MapCache::new(CACHED_BLOCKS), descriptors_left: descriptors.into(), landing })
+    }
+
+    pub(crate) fn open(self: &Arc<Self>, file: fs::File, path: PathBuf) -> Arc<dyn File> {
+        self.cache.wrap(OsMap::new(file, path, self.clone()))
     }
 
     /// Reads should neither fetch their neighbours, nor wait for the filesystem's journal to record the time of access. If
@@ -47,12 +47,8 @@ impl Maps {
     }
 }
 
-pub(crate) struct OsMap {
+struct OsMap {
     maps: Arc<Maps>,
-    /// Its number in the cache.
-    id: u64,
-    /// The cache has none of its bytes from here on.
-    cached_end: AtomicU64,
     path: PathBuf,
     /// `None` if no descriptor was left.
     file: Option<OsFile>,
@@ -65,12 +61,10 @@ pub(crate) struct OsMap {
 }
 
 impl OsMap {
-    pub(crate) fn new(file: fs::File, path: PathBuf, maps: Arc<Maps>) -> Self {
+    fn new(file: fs::File, path: PathBuf, maps: Arc<Maps>) -> Self {
         let stays_open =
             maps.descriptors_left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
         Self {
-            id: maps.opened.fetch_add(1, SeqCst),
-            cached_end: 0.into(),
             file: stays_open.then(|| maps.prepare(file)),
             maps,
             path,
@@ -97,32 +91,9 @@ impl OsMap {
         }
     }
 
-    /// Fills the buffer, and returns `false` if `from_file` does. Scans bypass the cache, so that they do not empty it.
-    fn read(
-        &self,
-        buffer: &mut [u8],
-        offset: u64,
-        from_file: impl Fn(&OsFile, &mut [u8], u64) -> io::Result<bool>,
-    ) -> io::Result<bool> {
-        let fetch = |buffer: &mut [u8], offset| {
-            self.with(|file| Ok(from_file(file, buffer, offset)? && self.check_current(file).map(|()| true)?))
-        };
-        if buffer.len() > BLOCK_BYTES {
-            return fetch(buffer, offset);
-        }
-        for (block, within, part) in parts(offset, buffer.len()) {
-            let key = Key { file: self.id, block };
-            let part = &mut buffer[part];
-            let Err(missed_at) = self.maps.cache.get(key, within, part) else { continue };
-            let mut content = Box::new([0; BLOCK_BYTES]);
-            if !fetch(&mut *content, block * BLOCK_BYTES as u64)? {
-                return Ok(false);
-            }
-            part.copy_from_slice(&content[within..][..part.len()]);
-            self.cached_end.fetch_max((block + 1) * BLOCK_BYTES as u64, SeqCst);
-            self.maps.cache.insert(key, content, missed_at);
-        }
-        Ok(true)
+    /// Fills the buffer, and returns `false` if `from_file` does.
+    fn read(&self, from_file: impl FnOnce(&OsFile) -> io::Result<bool>) -> io::Result<bool> {
+        self.with(|file| Ok(from_file(file)? && self.check_current(file).map(|()| true)?))
     }
 
     /// Fails if what was just read may be outdated. The kernel may have failed to write a page back and then evicted it,
@@ -151,45 +122,26 @@ impl OsMap {
         let result = call(file);
         self.note_write_back(|| result)
     }
-
-    /// Makes a call after which these bytes must be read from the file again.
-    fn change(&self, bytes: Range<u64>, call: impl FnOnce(&OsFile) -> io::Result<()>) -> io::Result<()> {
-        let result = self.with(call);
-        self.maps.cache.forget(self.id, bytes);
-        result
-    }
 }
 
 impl Drop for OsMap {
     fn drop(&mut self) {
-        self.maps.cache.forget(self.id, 0..*self.cached_end.get_mut());
         self.maps.descriptors_left.fetch_add(self.file.is_some().into(), SeqCst);
     }
 }
 
 impl File for OsMap {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.read(buffer, offset, |file, buffer, offset| file.read_at(buffer, offset).map(|()| true))
-            .map(drop)
+        self.read(|file| file.read_at(buffer, offset).map(|()| true)).map(drop)
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
-        self.read(buffer, offset, OsFile::read_cached_at)
+        self.read(|file| file.read_cached_at(buffer, offset))
     }
 
-    /// A small range is brought into the cache, so that reading it needs no second system call.
     fn is_cached(&self, range: Range<u64>) -> bool {
-        let length = (range.end - range.start) as usize;
-        if length > BLOCK_BYTES {
-            let ask = || !self.with(|file| Ok(is_missing(&file.file, range.clone()))).unwrap_or(false);
-            return self.resident.lock().unwrap_or_else(PoisonError::into_inner).has(
-                &range,
-                clock::now(),
-                ask,
-            );
-        }
-        let has = |block| self.read_cached_at(&mut [0], block * BLOCK_BYTES as u64).unwrap_or(false);
-        parts(range.start, length).all(|(block, ..)| has(block)) || !self.knows_cache()
+        let ask = || !self.with(|file| Ok(is_missing(&file.file, range.clone()))).unwrap_or(false);
+        self.resident.lock().unwrap_or_else(PoisonError::into_inner).has(&range, clock::now(), ask)
     }
 
     fn knows_cache(&self) -> bool {
@@ -220,11 +172,7 @@ impl File for OsMap {
             Ok(())
         });
         self.writes.fetch_add(1, SeqCst);
-        written.inspect_err(|_| self.maps.cache.forget(self.id, bytes))?;
-        for (block, within, part) in parts(offset, data.len()) {
-            self.maps.cache.update(Key { file: self.id, block }, within, &data[part]);
-        }
-        Ok(())
+        written
     }
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
@@ -268,7 +216,7 @@ impl File for OsMap {
     }
 
     fn punch(&self, offset: u64, length: u64) -> io::Result<()> {
-        self.change(offset..offset + length, |file| file.punch(offset, length))
+        self.with(|file| file.punch(offset, length))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -276,7 +224,7 @@ impl File for OsMap {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.change(length..self.len()?, |file| file.set_len(length))
+        self.with(|file| file.set_len(length))
     }
 
     fn expect_random_reads(&self) -> io::Result<()> {
@@ -284,7 +232,7 @@ impl File for OsMap {
     }
 
     fn drop_cached(&self, offset: u64, length: u64) -> io::Result<()> {
-        self.change(offset..offset + length, |file| file.drop_cached(offset, length))
+        self.with(|file| file.drop_cached(offset, length))
     }
 }
 
@@ -323,18 +271,6 @@ mod tests {
         drop(maps);
         let _again = dir.open_map("3").unwrap();
         assert_eq!(open_files(), 1);
-    }
-
-    #[test]
-    fn a_closed_map_leaves_nothing_in_the_cache() {
-        let maps = Maps::new(1, Arc::default());
-        let map = OsMap::new(tempfile::tempfile().unwrap(), PathBuf::new(), maps.clone());
-        map.set_len(3 * 4096).unwrap();
-        map.read_at(&mut [0], 2 * 4096).unwrap();
-        let key = Key { file: map.id, block: 2 };
-        assert!(maps.cache.get(key, 0, &mut []).is_ok());
-        drop(map);
-        assert!(maps.cache.get(key, 0, &mut []).is_err());
     }
 
     /// Asking may fetch what is asked about, so each answer is about other pages, and too many to arrive meanwhile.

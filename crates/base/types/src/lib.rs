@@ -7,6 +7,7 @@ pub mod backoff;
 pub mod block;
 pub mod collections;
 pub mod durability;
+pub mod extent;
 pub mod hex;
 pub mod id;
 pub mod identity;

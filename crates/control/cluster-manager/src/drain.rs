@@ -10,19 +10,22 @@ use quoin_types::VolumeId;
 /// How many copies are left on a node that is drained, and why they cannot leave.
 pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
     let last_resorts: Vec<&Volume> = view.state.last_resorts_on(node).collect();
-    let copies = view.state.needed_count_on(node.id) + last_resorts.len();
+    let kept: Vec<&Volume> = view.kept_for_blocks_on(node).collect();
+    let outdated = last_resorts.len().max(kept.len());
+    let copies = view.state.needed_count_on(node.id) + outdated;
     let blocked = view.duties.repair.blocked(node.id).into_iter().flatten();
     let (mut blocked_copies, mut reasons) = (0, Vec::new());
     for (obstacle, (count, volume)) in blocked {
         blocked_copies += count;
         reasons.push(reason(view, node, *obstacle, *count, *volume));
     }
-    blocked_copies += last_resorts.len();
+    blocked_copies += outdated;
     reasons.extend(
         last_resorts
             .first()
             .map(|volume| format!("its outdated copy may be all that is left of volume {}", volume.name)),
     );
+    reasons.extend(kept.first().map(|volume| may_have_lost_blocks(volume)));
     if node.health.is_online() && view.duties.repair.outage().is_some() {
         reasons.push("no copies are moved while so many machines are silent".to_owned());
     }
@@ -34,6 +37,11 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
         planned: Some(view.duties.repair.has_planned_drain(node.id)),
         ..Default::default()
     }
+}
+
+/// Why a node's outdated copy of a volume is kept.
+pub(crate) fn may_have_lost_blocks(volume: &Volume) -> String {
+    format!("its outdated copy may have blocks that volume {} has lost", volume.name)
 }
 
 /// Why the node must not get an empty disk now. This looks at each of its copies, which is too slow for lists of nodes.

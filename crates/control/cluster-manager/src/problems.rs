@@ -9,6 +9,7 @@ mod identity;
 mod keys;
 mod limits;
 mod losses;
+mod lost_blocks;
 mod managers;
 mod nodes;
 mod sources;

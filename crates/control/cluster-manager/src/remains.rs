@@ -37,10 +37,11 @@ impl<'a> Remains<'a> {
 
     /// What an operator can do if the missing copies never come back.
     pub(crate) fn remedy(&self) -> Remedy {
-        let of_segment = |(_, segment): (_, &Segment)| {
+        let of_segment = |(at, segment): (SegmentAt, &Segment)| {
             let is_whole = |left: &Replica| self.report.is_none_or(|report| report.is_whole(left));
             // Rule C3 needs a gateway, and a change in progress would be in the way of a new number of copies.
             let may_shrink = self.silent_gateway().is_none()
+                && !self.volume.was_set_back(at.index)
                 && self.volume.settings.replicas <= 2
                 && (segment.change.is_none() || self.volume.fewest_replicas() == 1);
             if !segment.members().any(|(replica, _)| self.state.is_there(replica)) {
@@ -98,7 +99,7 @@ impl<'a> Remains<'a> {
             segment: *index,
             replica: replica.id.0,
             node: name(replica),
-            loss: self.loss(segment, replica, contents).into(),
+            loss: self.loss(*index, segment, replica, contents).into(),
             missing: segment.voters().filter(|voter| !self.works(voter)).map(name).collect(),
         });
         Ok(v1::SalvagePlan {
@@ -108,11 +109,27 @@ impl<'a> Remains<'a> {
         })
     }
 
-    /// The segments without a majority.
+    /// The segments without a majority, or whose voters were set back (rule C8).
     fn stalled(&self) -> impl Iterator<Item = (SegmentAt, &'a Segment)> {
         let is_ready = self.volume.stage() == VolumeStage::Ready;
         let segments = self.volume.segments_at();
-        segments.filter(move |(_, segment)| is_ready && !segment.is_majority(|voter| self.works(voter)))
+        let is_set_back = move |index, segment: &Segment| {
+            let has_all = |voter| {
+                self.contents(voter).is_some_and(|contents| self.has_come_far_enough(index, contents))
+            };
+            self.volume.was_set_back(index) && !segment.voters().any(has_all)
+        };
+        segments.filter(move |(at, segment)| {
+            is_ready && (!segment.is_majority(|voter| self.works(voter)) || is_set_back(at.index, segment))
+        })
+    }
+
+    /// C8: whether a copy has every write that is on record as durable.
+    fn has_come_far_enough(&self, segment: u32, contents: &ReplicaContents) -> bool {
+        self.volume
+            .reached
+            .get(&segment)
+            .is_none_or(|it| (contents.epoch, contents.seq) >= (it.epoch, it.seq))
     }
 
     /// A copy that the gateway uses works, even if the managers are cut off from its node.
@@ -166,17 +183,20 @@ impl<'a> Remains<'a> {
         })
     }
 
-    fn loss(&self, segment: &Segment, best: &Replica, contents: &ReplicaContents) -> SalvageLoss {
+    fn loss(&self, index: u32, segment: &Segment, best: &Replica, contents: &ReplicaContents) -> SalvageLoss {
         let remembers = |replica: &Replica| {
             !self.has_failed(replica)
                 && self.contents(replica).is_some_and(|known| !known.mixed && !known.shaken)
+                && !self.volume.was_set_back(index)
         };
         let members: Vec<_> = segment.members().collect();
         // A silent gateway may keep writing, and change which of several copies is the best.
         let is_final = self.silent_gateway().is_none() || segment.voters().count() <= 2;
         let meets_majorities = is_final && joint::meets_majorities(&members, |m| m.1, |m| remembers(m.0));
         let is_whole = self.is_in_sync(best) && self.report.is_some_and(|report| report.is_whole(best));
-        if self.volume.epoch == Epoch::ZERO || (remembers(best) && (meets_majorities || is_whole)) {
+        let has_all =
+            remembers(best) && self.has_come_far_enough(index, contents) && (meets_majorities || is_whole);
+        if self.volume.epoch == Epoch::ZERO || has_all {
             SalvageLoss::Nothing
         } else if contents.mixed {
             SalvageLoss::Mixed

@@ -26,6 +26,7 @@ pub(crate) struct Safety {
     needed: BTreeSet<NodeId>,
     /// The processes that account for its condition.
     blamed: Vec<Process>,
+    has_lost_blocks: bool,
 }
 
 /// The condition of a volume whose copies are all well.
@@ -74,6 +75,7 @@ impl Safety {
                 good_copies: volume.settings.replicas,
                 needed: BTreeSet::new(),
                 blamed: Vec::new(),
+                has_lost_blocks: false,
             }
         };
         let condition =
@@ -95,7 +97,7 @@ impl Safety {
         let mut good_copies = u32::MAX;
         let mut needed = needed_for_sources(view, volume);
         let mut lacks_majority = false;
-        let mut is_unknown = false;
+        let mut is_unknown = volume.comparison.as_ref().is_some_and(|last| !last.undecided.is_empty());
         for half in message.segments.iter().flat_map(halves) {
             let count = |counts: &dyn Fn(&v1::Replica) -> bool| Tally::of(half.iter().copied(), counts);
             let sound = count(&is_sound).good;
@@ -117,7 +119,10 @@ impl Safety {
             VolumeStage::Creating => Condition::Creating,
             // Its clients may well be working.
             _ if message.silent_gateway().is_some() => Condition::Unknown,
-            _ if lacks_majority || is_unavailable || lacks_source => Condition::Stalled,
+            _ if lacks_majority || is_unavailable || lacks_source || volume.has_been_set_back() => {
+                Condition::Stalled
+            }
+            _ if !message.lost.is_empty() => Condition::AtRisk,
             _ if !needed.is_empty() && best == Condition::Safe => Condition::AtRisk,
             _ if is_unknown => Condition::Unknown,
             _ if is_whole => best,
@@ -127,7 +132,7 @@ impl Safety {
         let blame = Blame::of(view, volume, &message);
         let blamed =
             if condition == Condition::Stalled { blame.for_stall(lacks_majority) } else { blame.all() };
-        Self { condition, good_copies, needed, blamed }
+        Self { condition, good_copies, needed, blamed, has_lost_blocks: !message.lost.is_empty() }
     }
 }
 
@@ -141,6 +146,7 @@ pub(crate) struct Census<'a> {
     needed: BTreeMap<&'a str, u64>,
     /// Whether some volume is at risk because it lacks a copy.
     lacks_spare: bool,
+    with_lost_blocks: u64,
     is_incomplete: bool,
 }
 
@@ -159,7 +165,9 @@ impl<'a> Census<'a> {
                 return Self { is_incomplete: true, ..census };
             }
             examined += view.state.outline(volume).members;
-            let Safety { condition, good_copies, needed, blamed } = Safety::examine(view, triage, volume);
+            let Safety { condition, good_copies, needed, blamed, has_lost_blocks } =
+                Safety::examine(view, triage, volume);
+            census.with_lost_blocks += u64::from(has_lost_blocks);
             *census.counts.entry(condition).or_default() += 1;
             if condition < Condition::Creating {
                 census.troubled.push((condition, blamed));
@@ -213,6 +221,9 @@ impl<'a> Census<'a> {
         };
         // A machine that works is only named if nothing has failed, or it would be taken for the culprit.
         let effect = match self.needed.iter().min_by_key(|(_, count)| Reverse(**count)) {
+            _ if condition == Condition::AtRisk && self.with_lost_blocks > 0 => {
+                format!("some blocks of {} are lost", self.counted(self.with_lost_blocks))
+            }
             Some((machine, stopping)) if condition == Condition::AtRisk && !self.lacks_spare => {
                 format!("{} would stop if {machine} failed", self.counted(*stopping))
             }

@@ -7,6 +7,7 @@ pub(crate) mod candidates;
 pub(crate) mod faults;
 pub(crate) mod harm;
 pub(crate) mod lineage;
+mod lost;
 pub(crate) mod members;
 mod movers;
 mod policies;
@@ -89,10 +90,12 @@ impl View<'_> {
             naming: self.state.naming(),
             space: self.live.space_of(self.state, volume),
             unchecked: volume.dirty && volume.attachment.is_none(),
+            comparison: self.comparison(volume),
             ..stored_volume(volume, segments)
         };
         if !segments.is_empty() {
             message.set_remedy(Remains::of(*self, volume).remedy());
+            message.lost = self.lost_ranges(volume);
         }
         self.fill_lineage(&mut message, volume);
         let report = self.live.attachment_report(volume);
@@ -106,6 +109,14 @@ impl View<'_> {
             attachment.ignores_limits = self.ignoring_limits(volume).is_some();
         }
         message
+    }
+
+    /// The comparison of a volume's copies, with its progress.
+    fn comparison(&self, volume: &Volume) -> Option<v1::Comparison> {
+        let stored = volume.comparison.clone()?;
+        let reported = self.live.current_report(volume).and_then(|report| report.comparison.as_deref());
+        let permille = reported.filter(|it| stored.running && it.id == stored.id).map_or(0, |it| it.permille);
+        Some(v1::Comparison { permille, ..stored })
     }
 
     fn fill_health(&self, replica: &mut v1::Replica, volume: &Volume, report: Option<&AttachmentReport>) {
@@ -442,6 +453,8 @@ fn role(role: ReplicaRole) -> v1::ReplicaRole {
 /// configuration. Replicas that are still to be dropped only concern the storage nodes.
 pub(crate) fn gateway_volume(volume: &Volume) -> v1::Volume {
     let mut message = stored_volume(volume, volume.served_segments());
+    message.reached.clone_from(&volume.reached);
+    message.comparison = volume.comparison.clone().filter(|comparison| comparison.running);
     // F7: the steward that takes a mark must not fill the volume from its former source.
     message.source.take_if(|_| volume.rollback.is_some());
     for segment in &mut message.segments {

@@ -19,15 +19,17 @@ pub enum Format {
     V6 = 6,
     /// Version 0.4.0.
     V7 = 7,
+    /// Version 0.5.0.
+    V8 = 8,
 }
 
 impl Format {
     /// The newest format that this version knows.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// The format with this number, if this version knows it.
     pub fn numbered(number: u32) -> Option<Self> {
-        [Self::V4, Self::V5, Self::V6, Self::V7].into_iter().find(|format| *format as u32 == number)
+        [Self::V4, Self::V5, Self::V6, Self::V7, Self::V8].into_iter().find(|format| *format as u32 == number)
     }
 }
 
@@ -119,6 +121,12 @@ features! {
     SnapshotReserve = V7, "the reserve of snapshots";
     /// The record of a series says when its volume was deleted.
     Expiry = V7, "`--keep-deleted`";
+    /// The copies of volumes are compared.
+    Comparisons = V8, "comparing copies";
+    /// Disks may record lost blocks, and a copy that may have those is kept when it is replaced.
+    LostBlocks = V8;
+    /// The state records how far segments have durably come.
+    Reached = V8;
 }
 
 impl State {

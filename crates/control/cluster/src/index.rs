@@ -222,7 +222,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
         name, size_bytes, settings, content, snapshots, salvaged, access,
         source, rollback, restores, rekeying, retained, standby, demotion, dismissed_notices, ancestors,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
-        unused_since: _, rolled_back: _,
+        unused_since: _, rolled_back: _, reached: _, comparison: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
     } = before;
     let concerns_all = (name, size_bytes, settings) != (&after.name, &after.size_bytes, &after.settings)

@@ -17,6 +17,7 @@ mod group;
 pub mod health;
 mod hosts;
 mod index;
+mod invariants;
 pub mod labels;
 mod lineage;
 pub mod machine;

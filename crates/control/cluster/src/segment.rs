@@ -35,8 +35,8 @@ pub enum Reason {
     Found,
     /// Its segment continued without it. It is [outdated](Replica::is_outdated), and its node is expected back.
     Outdated,
-    /// Its segment was salvaged from another copy, or its change was aborted. It is [outdated](Replica::is_outdated),
-    /// and nobody waits for its node.
+    /// Its segment was salvaged from another copy, its change was aborted, or it was replaced while the others had lost
+    /// blocks. It is [outdated](Replica::is_outdated), and nobody waits for its node.
     GivenUp,
     /// Its segment was salvaged from it.
     Salvaged,

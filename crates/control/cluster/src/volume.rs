@@ -10,11 +10,11 @@ use crate::restores::Restore;
 use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::settings::VolumeSettings;
 use crate::standbys::{Demotion, Standby};
-use quoin_api::v1::{Ancestor, Freeze};
+use quoin_api::v1::{Ancestor, Comparison, Freeze, Reached};
 use quoin_types::{
     Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Who may write to a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -148,6 +148,10 @@ pub struct Volume {
     pub unused_since: Option<Epoch>,
     /// Its last salvage that may have lost writes.
     pub salvaged: Option<Salvaged>,
+    /// C8: how far some of its segments are known to have come, by their index.
+    pub reached: BTreeMap<u32, Reached>,
+    /// The comparison of its copies that is in progress, or else the last one.
+    pub comparison: Option<Comparison>,
     /// The snapshot that it inherits from.
     pub source: Option<Source>,
     /// A rollback that waits for its mark.
@@ -266,6 +270,21 @@ impl Volume {
         self.salvaged.is_some_and(|salvaged| salvaged.reopened_in.is_none_or(is_present))
     }
 
+    /// Whether a comparison of its copies has begun and not ended.
+    pub fn is_being_compared(&self) -> bool {
+        self.comparison.as_ref().is_some_and(|comparison| comparison.running)
+    }
+
+    /// C8: whether the voters of a segment were found to lack writes that had been durable.
+    pub fn was_set_back(&self, segment: u32) -> bool {
+        self.reached.get(&segment).is_some_and(|reached| reached.missing)
+    }
+
+    /// Whether that holds for any segment.
+    pub fn has_been_set_back(&self) -> bool {
+        self.reached.values().any(|reached| reached.missing)
+    }
+
     /// Whether a snapshot is being taken or waits for an attachment.
     pub fn is_taking(&self) -> bool {
         self.snapshots.iter().any(|snapshot| snapshot.state == SnapshotState::Taking)
@@ -355,6 +374,7 @@ impl Volume {
             && (has_work
                 || self.has_outdated()
                 || self.has_background_work()
+                || self.is_being_compared()
                 || self.next_in_turn().is_some())
     }
 

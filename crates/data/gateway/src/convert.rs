@@ -8,16 +8,17 @@ pub use encryption::{key_order, wrapped_keys};
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
 
 use crate::core::{
-    FreezeView, GroupOrder, Pause, Published, ReplicaStatus, SegmentStatus, SizedSnapshot, View,
-    ViewedVolume, VolumeReport, VolumeSpec,
+    ComparisonOrder, ComparisonReport, FreezeView, GroupOrder, Pause, Published, Reached, ReplicaStatus,
+    SegmentStatus, SizedSnapshot, View, ViewedVolume, VolumeReport, VolumeSpec,
 };
 use quoin_api::v1;
 use quoin_replication::writer::{VoterConfig, VoterHealth};
 use quoin_types::collections::HashMap;
 use quoin_types::limits::MEMBERS_MAX;
 use quoin_types::{
-    Epoch, Generation, InstanceId, NodeId, Purpose, ReplicaId, ReplicaRole, SnapshotId, VolumeId,
+    Epoch, Generation, InstanceId, NodeId, Purpose, ReplicaId, ReplicaRole, Seq, SnapshotId, VolumeId,
 };
+use quoin_wire::Point;
 
 /// With the value `false`, this label keeps a volume's filesystem from being frozen.
 const FREEZE_LABEL: &str = "quoin.io/freeze";
@@ -59,7 +60,20 @@ pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec
         source: source::source(volume),
         trim: source::wants_trim(volume),
         encryption,
+        reached: volume.reached.iter().map(|(index, it)| (*index, reached(it))).collect(),
+        comparison: volume.comparison.as_ref().filter(|it| it.running).map(|it| ComparisonOrder {
+            id: it.id,
+            checks_data: it.checks_data,
+            disputed: it.undecided.iter().map(|extent| extent.offset).collect(),
+        }),
     })
+}
+
+fn reached(message: &v1::Reached) -> Reached {
+    Reached {
+        point: Point { epoch: Epoch(message.epoch), seq: Seq(message.seq) },
+        is_missing: message.missing,
+    }
 }
 
 fn snapshot(snapshot: &v1::Snapshot) -> SizedSnapshot {
@@ -161,7 +175,31 @@ pub fn attachment_report(report: &VolumeReport) -> v1::AttachmentReport {
         freezes: report.freeze.outcomes.iter().map(|(id, one)| (id.0, i32::from(*one))).collect(),
         fill: report.fill.as_ref().map(source::fill_report),
         trimmed: report.trimmed,
+        reached: report.reached.iter().map(|(index, it)| (*index, reached_report(it))).collect(),
+        comparison: report.comparison.as_ref().map(comparison_report),
         ..v1::AttachmentReport::default()
+    }
+}
+
+fn reached_report(Reached { point, is_missing }: &Reached) -> v1::Reached {
+    v1::Reached { epoch: point.epoch.0, seq: point.seq.0, missing: *is_missing }
+}
+
+fn comparison_report(report: &ComparisonReport) -> v1::Comparison {
+    let undecided = |(view, offset): &(Option<SnapshotId>, u64)| v1::UndecidedExtent {
+        offset: *offset,
+        snapshot: view.unwrap_or_default().0,
+    };
+    v1::Comparison {
+        id: report.order.id,
+        running: report.segment.is_some(),
+        checks_data: report.order.checks_data,
+        permille: report.permille,
+        ended_unix_ms: 0,
+        partial: report.is_partial,
+        damaged_extents: report.damaged,
+        wrong_extents: report.wrong,
+        undecided: report.undecided.iter().map(undecided).collect(),
     }
 }
 

@@ -96,7 +96,7 @@ impl Agent {
     pub fn heartbeat(&mut self, node: &Node, now: Moment) -> NodeHeartbeatRequest {
         self.next_heartbeat = now.next_multiple(self.heartbeat_interval);
         self.heartbeats += 1;
-        let space = node.engine().space();
+        let (space, (lacking, lacks_more)) = (node.engine().space(), node.lacking_blocks());
         NodeHeartbeatRequest {
             node: node.identity().node.0,
             disk: self.registration.disk.clone(),
@@ -106,6 +106,10 @@ impl Agent {
             replicas: node.replica_counts().0 as u32,
             damaged_extents: node.damaged_extents() as u64,
             damaged_volumes: node.damaged_volumes(),
+            lacking,
+            lacks_more,
+            scrub_interval_ms: node.scrub_interval().map(|time| time.as_millis() as u64),
+            knows_losses: true,
             disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
             reads_fail_ms: node.reads_fail_for().map(|time| time.as_millis() as u64),
             copy_sizes: node.copy_sizes(now),

@@ -9,6 +9,7 @@ use crate::apply::queue::ApplyQueue;
 use crate::checkpoint::replay_cost::ReplayCost;
 use crate::checkpoint::state::Checkpoints;
 use crate::device::Device;
+use crate::format::entry::MapId;
 use crate::format::{DiskFormat, Salt};
 use crate::journal::durability::Durability;
 use crate::journal::writer::Journal;
@@ -26,7 +27,7 @@ use crate::{Error, Identity, Lsn, Statistics};
 use bytes::Bytes;
 use quoin_disk::{Dir, File, Lock};
 use quoin_os::landing::Landing;
-use quoin_types::{BLOCK_BYTES, ReplicaId, Seq};
+use quoin_types::{BLOCK_BYTES, ExtentIndex, ReplicaId, Seq};
 use std::sync::Arc;
 
 /// An open disk. The crate's documentation says what it does, and `engine.rs` in which order to call it.
@@ -63,6 +64,9 @@ pub struct Engine {
     pub(crate) summaries: SummaryFiles,
     /// `None` once every used slot has a known owner.
     pub(crate) survey: Option<Survey>,
+
+    /// See [`Engine::take_losses`].
+    pub(crate) losses: Vec<(MapId, ExtentIndex)>,
 
     pub(crate) device: Arc<Device>,
     pub(crate) statistics: Statistics,

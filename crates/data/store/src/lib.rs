@@ -46,9 +46,9 @@ pub use offline::check;
 pub use offline::contents::{Contents, StoredReplica, contents};
 pub use offline::dump::dump;
 pub use offline::report::{Part, Problem, Progress, Report};
-pub use ops::extents::{ExtentContent, ExtentOutcome, ExtentPlan};
+
 pub use ops::placement::{PlaceDone, PlaceId, PlaceJob};
-pub use ops::read::{ReadAhead, ReadOutcome, ReadPlan, ReadWindow};
+pub use ops::read::{ExtentContent, ExtentOutcome, ExtentPlan, ReadAhead, ReadOutcome, ReadPlan, ReadWindow};
 pub use ops::scrub::{Damage, Harm, Scrub, ScrubJob, ScrubReport};
 pub use ops::snapshot::Snapshot;
 pub use options::{Identity, Lsn, Opened, Options, Space, Statistics};

@@ -1,10 +1,12 @@
 //! Encodes and decodes frames: the header, and the meta of each message.
 
+use crate::compare::{Compare, CompareReply, Distrust};
 use crate::fields::{Fields, PutFields};
 use crate::message::*;
 use crate::reader::{Changes, ChangesReply, ReadSnapshot};
 use bytes::{BufMut, Bytes, BytesMut};
 use quoin_types::block::{BlockRun, BlockState};
+use quoin_types::extent::Loss;
 use quoin_types::limits::{BLOCK_RUNS_MAX, ERASE_BYTES_MAX, READ_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{
     BLOCK_BYTES, BootId, ClusterId, DiskId, EXTENT_BYTES, Epoch, ExtentIndex, Generation, InstanceId, NodeId,
@@ -89,6 +91,9 @@ pub(crate) mod kind {
     pub(super) const CHANGES_REPLY: u8 = 36;
     pub(super) const ERASE: u8 = 37;
     pub(super) const GRANT: u8 = 38;
+    pub(super) const COMPARE: u8 = 39;
+    pub(super) const COMPARE_REPLY: u8 = 40;
+    pub(super) const DISTRUST: u8 = 41;
 }
 
 /// Appends a message's header and meta to `out`. Returns the data to send behind them; it may be empty.
@@ -252,6 +257,18 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
         Message::ChangesReply(reply) => {
             reply.put(out);
             kind::CHANGES_REPLY
+        }
+        Message::Compare(compare) => {
+            compare.put(out);
+            kind::COMPARE
+        }
+        Message::CompareReply(reply) => {
+            reply.put(out);
+            kind::COMPARE_REPLY
+        }
+        Message::Distrust(order) => {
+            order.put(out);
+            kind::DISTRUST
         }
         Message::Write(_)
         | Message::Zero(_)
@@ -458,6 +475,9 @@ fn put_resync(resync: &Resync, out: &mut BytesMut) -> u8 {
     out.put_u64_le(resync.join_at.0);
     out.flag(resync.source_mixed);
     out.source(&resync.source);
+    if resync.accepts_loss {
+        out.flag(true);
+    }
     kind::RESYNC
 }
 
@@ -508,6 +528,9 @@ fn put_fetch(fetch: &Fetch, out: &mut BytesMut) -> u8 {
     put_pull_header(&fetch.header, out);
     out.put_u32_le(fetch.extent.0);
     out.view(fetch.view);
+    if fetch.knows_loss {
+        out.flag(true);
+    }
     kind::FETCH
 }
 
@@ -519,6 +542,10 @@ fn put_fetch_reply(reply: &FetchReply, out: &mut BytesMut) -> (u8, Bytes) {
         out.put_u64_le(fetched.version.0);
         out.put_u16_le(fetched.zero_mask);
         fetched.checksums.iter().for_each(|sum| out.put_u32_le(*sum));
+        if fetched.loss.is_some() {
+            out.put_u16_le(fetched.loss.blocks);
+            out.flag(fetched.loss.is_version_unknown);
+        }
     });
     (kind::FETCH_REPLY, reply.result.as_ref().map(|fetched| fetched.data.clone()).unwrap_or_default())
 }
@@ -633,6 +660,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             header: get_pull_header(f)?,
             extent: ExtentIndex(f.u32()?),
             view: f.view()?,
+            knows_loss: !f.is_empty() && f.flag()?,
         }),
         kind::FETCH_REPLY => Message::FetchReply(get_fetch_reply(f, data)?),
         kind::BLOCK_STATUS => Message::BlockStatus(get_block_status(f)?),
@@ -645,6 +673,9 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
         kind::READ_SNAPSHOT_REPLY => Message::ReadSnapshotReply(get_read_reply(f, data)?),
         kind::CHANGES => Message::Changes(Changes::get(f)?),
         kind::CHANGES_REPLY => Message::ChangesReply(ChangesReply::get(f)?),
+        kind::COMPARE => Message::Compare(Compare::get(f)?),
+        kind::COMPARE_REPLY => Message::CompareReply(CompareReply::get(f)?),
+        kind::DISTRUST => Message::Distrust(Distrust::get(f)?),
         other => return Err(FrameError::Kind(other)),
     })
 }
@@ -829,6 +860,7 @@ fn get_resync(f: &mut Fields) -> Result<Resync, FrameError> {
         join_at: f.seq()?,
         source_mixed: f.flag()?,
         source: f.source()?,
+        accepts_loss: !f.is_empty() && f.flag()?,
     })
 }
 
@@ -892,10 +924,15 @@ fn get_fetch_reply(f: &mut Fields, data: Bytes) -> Result<FetchReply, FrameError
         for sum in &mut checksums {
             *sum = f.u32()?;
         }
-        if data.len() as u64 != u64::from(zero_mask.count_zeros()) * BLOCK_BYTES {
+        let loss =
+            if f.is_empty() { Loss::NONE } else { Loss { blocks: f.u16()?, is_version_unknown: f.flag()? } };
+        if !loss.fits(zero_mask) {
+            return Err(FrameError::Value("loss"));
+        }
+        if data.len() as u64 != u64::from((zero_mask | loss.blocks).count_zeros()) * BLOCK_BYTES {
             return Err(FrameError::Value("amount of data"));
         }
-        Ok(FetchedExtent { position, version, zero_mask, checksums, data })
+        Ok(FetchedExtent { position, version, zero_mask, checksums, loss, data })
     })?;
     Ok(FetchReply { replica, extent, result })
 }

@@ -10,24 +10,24 @@
 //!
 //! Meta may grow at its end: a reader ignores fields that it does not know. Any other change needs a new version.
 
+mod compare;
 mod decoder;
 mod fields;
 pub mod frame;
 pub mod message;
 mod reader;
 
+pub use compare::{Compare, CompareReply, Compared, Digest, Distrust, Question};
 pub use decoder::{Decoder, Frame, Head};
 pub use frame::{DATA_BYTES_MAX, FrameError, HEADER_BYTES, encode, encode_lending, encode_returned};
 pub use message::*;
+pub use quoin_types::extent::ZERO_BLOCK_CHECKSUM;
 pub use reader::{ChangedBlocks, Changes, ChangesReply, READER_BYTES_MAX, ReadSnapshot, Since, Subject};
 
 use bytes::Bytes;
 use quoin_types::BLOCK_BYTES;
 use quoin_types::limits::WRITE_BYTES_MAX;
 use std::sync::LazyLock;
-
-/// The checksum of a block of zeros.
-pub const ZERO_BLOCK_CHECKSUM: u32 = 0xc71c_0011;
 
 /// Zeros for writes, from one shared buffer.
 ///

@@ -3,9 +3,11 @@
 //! Rules (W1, R0, A3 …) are explained in `docs/internals/replication.md`.
 
 use crate::ZERO_BLOCK_CHECKSUM;
+use crate::compare::{Compare, CompareReply, Distrust};
 use crate::reader::{Changes, ChangesReply, ReadSnapshot};
 use bytes::Bytes;
 use quoin_types::block::{BlockRun, is_zeros};
+use quoin_types::extent::{ExtentInfo, Loss};
 #[cfg(doc)]
 use quoin_types::limits::WRITE_BYTES_MAX;
 use quoin_types::{
@@ -58,6 +60,9 @@ pub enum Message {
     ReadSnapshotReply(ReadReply),
     Changes(Changes),
     ChangesReply(ChangesReply),
+    Compare(Compare),
+    CompareReply(CompareReply),
+    Distrust(Distrust),
     /// A manager's signed permission for what follows, which this crate does not look into (rule G1). Only for nodes
     /// that [know readers](HelloReply::knows_readers).
     Grant(Bytes),
@@ -202,7 +207,8 @@ pub struct ReplicaReport {
     pub mixed: bool,
     /// Whether it may have lost accepted writes to a loss of power (rule A2).
     pub shaken: bool,
-    /// A version that none of its extents exceeds (rule A6). `None` from an older node, which cannot skip seqs.
+    /// A version that none of its extents exceeds (rule A6). `None` from an older node, which cannot skip seqs
+    /// and does not know [`Compare`].
     pub version_bound: Option<Version>,
 }
 
@@ -598,6 +604,8 @@ pub struct Resync {
     pub source_mixed: bool,
     /// Where to pull from.
     pub source: Source,
+    /// Whether blocks that the source cannot supply are recorded as lost, instead of ending the resync (rule L2).
+    pub accepts_loss: bool,
 }
 
 /// The progress of a resync.
@@ -730,6 +738,8 @@ pub struct Fetch {
     pub extent: ExtentIndex,
     /// The snapshot to read from; `None`: the present state.
     pub view: Option<SnapshotId>,
+    /// Whether the sender understands an extent with lost blocks. Otherwise any damage is a refusal.
+    pub knows_loss: bool,
 }
 
 /// Answer to [`Fetch`].
@@ -754,6 +764,16 @@ pub struct FetchedExtent {
     pub zero_mask: u16,
     /// One per block of the extent.
     pub checksums: [u32; 16],
-    /// The blocks that are not zero, in order.
+    /// What the peer cannot supply.
+    pub loss: Loss,
+    /// The blocks that are neither zero nor lost, in order.
     pub data: Bytes,
+}
+
+impl FetchedExtent {
+    /// Everything but the data.
+    pub fn info(&self) -> ExtentInfo {
+        let Self { version, zero_mask, checksums, loss, .. } = *self;
+        ExtentInfo { version, zero_mask, checksums, loss }
+    }
 }

@@ -10,7 +10,7 @@ use crate::units::duration::Period;
 use crate::units::rate::Rate;
 use crate::units::size::Size;
 use quoin_service::logging::LogFormat;
-use quoin_storage_node::node::Limits;
+use quoin_storage_node::node::{CHECKPOINT_INTERVAL, Limits};
 use quoin_storage_node_shell::Config;
 use quoin_transport::LocalSockets;
 use quoin_types::BLOCK_BYTES;
@@ -138,6 +138,7 @@ impl StorageNodeSettings {
         let is_rate = |rate: &Rate| rate.0 == 0 || rate.0 >= SCRUB_RATE_MIN;
         let scrub_rate = self.scrub_rate.get_if(is_rate, "at least 64KiB, or 0 for no scrub")?.0;
         Ok(Limits {
+            checkpoint_interval: CHECKPOINT_INTERVAL,
             resync_bytes_per_second,
             scrub_bytes_per_second: (scrub_rate > 0).then_some(scrub_rate),
             scrub_interval: self.scrub_interval.get()?.0,

@@ -2,6 +2,7 @@
 
 pub(crate) mod attached;
 mod causes;
+pub(crate) mod damage;
 pub(crate) mod disk;
 #[cfg(test)]
 pub(crate) mod examples;

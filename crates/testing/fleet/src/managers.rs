@@ -36,11 +36,19 @@ pub struct Managers {
     pub network: Network,
     directories: Vec<Box<dyn Dir>>,
     replace_after: Duration,
+    /// The revision of the state whose invariants were checked last.
+    checked: u64,
 }
 
 impl Managers {
     pub(crate) fn new(replace_after: Duration) -> Self {
-        Self { meter: Meter::default(), network: Network::new(1), directories: Vec::new(), replace_after }
+        Self {
+            meter: Meter::default(),
+            network: Network::new(1),
+            directories: Vec::new(),
+            replace_after,
+            checked: 0,
+        }
     }
 
     /// The virtual time.
@@ -131,5 +139,16 @@ impl Managers {
         self.meter.busy += busy;
         self.meter.longest = self.meter.longest.max(busy);
         self.meter.snapshot_bytes += std::mem::take(&mut self.network.snapshot_bytes);
+        self.check_state();
+    }
+
+    /// A large state is checked less often, so that the time for each revision does not grow with it.
+    fn check_state(&mut self) {
+        let Some(leader) = self.network.leader() else { return };
+        let state = self.network.members[&leader].state();
+        if state.revision().abs_diff(self.checked) > state.counters().replica / 256 {
+            state.check_invariants();
+            self.checked = state.revision();
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! A simulated disk: a `MemDir` with switches for failures, losses of power and a full filesystem.
 
 use crate::filesystem::Filesystem;
-use quoin_disk::{Dir, File, Lock, MemDir, OpenMode, Queueing, device_error};
+use quoin_disk::{Dir, File, Lock, MapCache, MemDir, OpenMode, Queueing, device_error};
 use quoin_types::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -57,6 +57,7 @@ const TAKEN_PERMILLE: u64 = 200;
 pub(crate) struct SimDisk {
     dir: MemDir,
     switches: Arc<Mutex<Switches>>,
+    map_cache: Option<Arc<MapCache>>,
 }
 
 /// The pages that a range touches. It is not empty.
@@ -89,7 +90,13 @@ impl SimDisk {
             writes_per_second,
             unsynced: BTreeMap::new(),
         };
-        Self { dir: MemDir::new(), switches: Arc::new(Mutex::new(switches)) }
+        Self { dir: MemDir::new(), switches: Arc::new(Mutex::new(switches)), map_cache: None }
+    }
+
+    /// The same disk with a cache for maps. It is so small that blocks often replace each other.
+    #[must_use]
+    pub(crate) fn with_map_cache(self) -> Self {
+        Self { map_cache: Some(MapCache::new(4)), ..self }
     }
 
     fn with<T>(&self, look: impl FnOnce(&mut Switches) -> T) -> T {
@@ -97,7 +104,7 @@ impl SimDisk {
     }
 
     fn with_dir(&self, dir: MemDir) -> Self {
-        Self { dir, switches: self.switches.clone() }
+        Self { dir, ..self.clone() }
     }
 
     /// The disk after a crash of the process, which loses nothing.
@@ -268,17 +275,29 @@ impl SimDisk {
             !switches.random.permille(chance)
         })
     }
-}
 
-impl Dir for SimDisk {
-    fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+    fn open_file(&self, name: &str, mode: OpenMode) -> io::Result<SimFile> {
         self.check_metadata(name)?;
         let is_new = mode != OpenMode::Existing && self.dir.open(name, OpenMode::Existing).is_err();
         // XFS needs free blocks to create a file.
         if is_new && self.with(|switches| switches.filesystem.free() == 0) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        Ok(Arc::new(SimFile { name: name.into(), inner: self.dir.open(name, mode)?, disk: self.clone() }))
+        Ok(SimFile { name: name.into(), inner: self.dir.open(name, mode)?, disk: self.clone() })
+    }
+}
+
+impl Dir for SimDisk {
+    fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        Ok(Arc::new(self.open_file(name, mode)?))
+    }
+
+    fn open_map(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        let file = self.open_file(name, OpenMode::OpenOrCreate)?;
+        Ok(match &self.map_cache {
+            Some(cache) => cache.wrap(file),
+            None => Arc::new(file),
+        })
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

@@ -78,8 +78,10 @@ pub(crate) enum Kind {
     Resize,
     /// A volume's limits are set, changed or removed.
     Limit,
-    /// A bit flips on a disk.
+    /// A block or a map entry is damaged: by a flipped bit, a bad sector, or a write that was dropped or misplaced.
     Rot,
+    /// The copies of a volume are compared.
+    Verify,
     /// A bit flips in the newest record of a journal, and the process ends before the next one.
     RotTail,
     /// A node comes back with an empty disk.
@@ -138,6 +140,7 @@ impl Kind {
                 | Kind::ReadSnapshot
                 | Kind::Resize
                 | Kind::Limit
+                | Kind::Verify
                 | Kind::LeaveUnread
                 | Kind::HandOver
                 | Kind::Fence
@@ -196,6 +199,9 @@ impl World {
     pub(crate) fn begin_fault(&mut self) {
         if self.healed || self.setup.faults.is_empty() {
             return;
+        }
+        if self.is_between_rounds {
+            return self.arm_fault();
         }
         if self.plan.is_some() && self.fault_random.permille(800) {
             // The plan causes its own faults.
@@ -344,6 +350,7 @@ impl World {
             Kind::Resize => self.resize(volume),
             Kind::Limit => self.limit(volume),
             Kind::Rot => self.rot(volume),
+            Kind::Verify => self.verify(volume),
             Kind::RotTail => self.rot_tail(node, time),
             Kind::Wipe => self.wipe(node, time),
             Kind::Leave => {
@@ -501,6 +508,7 @@ impl World {
 
     fn cut_manager(&mut self, index: usize, time: Nanos) {
         self.managers.apart_until = self.now + time;
+        self.wake_watchers();
         let machine = self.managers.members[index].machine;
         for other in (0..self.managers.members.len()).filter(|other| *other != index) {
             let other = self.managers.members[other].machine;

@@ -100,6 +100,8 @@ pub(crate) enum Action {
     SplitSegments,
     /// A map entry rots, and a client writes across the end of its extent.
     RotUnderWrite,
+    /// Some blocks rot on the source.
+    RotSource,
     /// All clients use only that extent, the one being repaired, or the segment being pulled.
     KeepClientsThere,
     /// No client writes there again, so a wrong block is still there when the replicas are compared.
@@ -139,7 +141,7 @@ pub(crate) struct Plan {
 const MS: Nanos = MILLISECOND;
 
 /// Prepared plans, each with the rule that it tests (`docs/internals/replication.md`).
-const PLANS: [Plan; 14] = [
+const PLANS: [Plan; 15] = [
     // S2: a node has writes that no other has, and misses the beginning of an epoch, so it must pull. Now the source
     // gets writes that no other node has, gives them to the joining node, and is lost together with the gateway.
     Plan {
@@ -263,6 +265,17 @@ const PLANS: [Plan; 14] = [
             (At::Once, &[Action::PickSource, Action::OnlySourceHears, Action::FillQueues]),
             (At::After(10 * MS), &[Action::PowerSource]),
             (At::Next(Moment::SessionEnds), &[Action::Reconnect]),
+        ],
+    },
+    // L2: the source of a resync has damage, and there is no other.
+    Plan {
+        needs: Some(Kind::Rot),
+        steps: &[
+            (At::Once, &[Action::PickSource, Action::IsolateSource, Action::ClientsAway]),
+            (At::Next(Moment::IsAcknowledged), &[Action::FillQueues]),
+            (At::After(100 * MS), &[Action::Reconnect]),
+            (At::Next(Moment::Joins), &[Action::RotSource, Action::IsolateAnother]),
+            (At::After(1_000 * MS), &[Action::Reconnect]),
         ],
     },
     // W1: a write is refused, and others follow it.

@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 const SETUP_MAX: Nanos = 20 * SECOND;
 /// Faults end after this time, even if clients have made fewer requests than planned.
 const FAULTS_MAX: Nanos = 60 * SECOND;
+/// The longest pause between two rounds of faults.
+const RECOVERY_MAX: Nanos = 3 * SECOND;
 /// Liveness: how long it may take until everything works again after the last fault.
 pub(crate) const HEALING_MAX: Nanos = 60 * SECOND;
 /// How long the cluster may take to get around lasting defects, and how long it must then leave all copies where they are.
@@ -80,6 +82,9 @@ pub fn run(scenario: &Scenario, seed: u64, trace: Trace) -> Run {
 
 fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     start_volumes(world)?;
+    if let Some(episode) = world.setup.episode {
+        world.play_episode(episode)?;
+    }
     world.steady_since = Some(world.now);
     world.arm_fault();
     if world.setup.has_sources {
@@ -103,11 +108,7 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if let Some(culprit) = world.setup.culprit {
         slowness_is_explained::run(world, culprit, step)?;
     }
-    let enough = world.setup.operations;
-    let end = world.now + FAULTS_MAX;
-    while world.now < end && world.workload.requests < enough {
-        step(world, 20 * MILLISECOND)?;
-    }
+    cause_faults(world)?;
     checker::never_stalled::nodes_kept_answering(world)?;
     checker::volumes_share_fairly::shares_are_even(world)?;
     if world.setup.has_defects {
@@ -129,6 +130,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.shared {
         turns_go_on::serve_waiting(world)?;
     }
+    if world.observer.harm.is_any() && !outlive_rot(world)? {
+        return checker::check_histories(world);
+    }
     until(world, HEALING_MAX, "not everything works again", |world| {
         world.open_closed_volumes();
         is_well(world)
@@ -146,9 +150,10 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     until(world, HEALING_MAX, "not everything is quiet", is_quiet)?;
     until(world, HEALING_MAX, "snapshots cannot be read", |world| snapshot_clients(world).is_empty())
         .map_err(|problem| format!("{problem}, clients of snapshots {:?}", snapshot_clients(world)))?;
-    if let Some(rate) = world.setup.scrub_bytes_per_second {
-        await_scrub(world, rate)?;
-    }
+    await_laps(world)?;
+    until(world, HEALING_MAX, "damage is not repaired", |world| {
+        world.setup.scrub_bytes_per_second.is_none() || world.damaged_extents() == 0
+    })?;
     last_round(world)
 }
 
@@ -171,6 +176,41 @@ fn start_volumes(world: &mut World) -> Result<(), String> {
         world.create_volume(volume, wait);
     }
     Ok(())
+}
+
+/// Lets the clients work under faults. Between two rounds the cluster may recover, so that the next faults meet it whole.
+fn cause_faults(world: &mut World) -> Result<(), String> {
+    let before = if world.setup.episode.is_some() { world.workload.requests } else { 0 };
+    for round in 1..=world.setup.rounds {
+        if round > 1 {
+            (world.is_between_rounds, world.workload.active) = (true, false);
+            let end = world.now + RECOVERY_MAX;
+            until(world, FAULTS_MAX, "time does not pass", |world| world.now >= end || is_in_order(world))?;
+            (world.is_between_rounds, world.workload.active) = (false, true);
+        }
+        let (end, enough) = (world.now + FAULTS_MAX, before + round * world.setup.operations);
+        while world.now < end && world.workload.requests < enough {
+            step(world, 20 * MILLISECOND)?;
+        }
+    }
+    Ok(())
+}
+
+/// Lets the scrub find all damage, and the operator give up what is lost. Returns `false` if the run cannot go on,
+/// because fills and backups wait for lost blocks.
+fn outlive_rot(world: &mut World) -> Result<bool, String> {
+    world.workload.active = false;
+    until(world, HEALING_MAX, "the storage nodes do not start", |world| {
+        world.nodes.iter().all(|process| process.node.is_some())
+    })?;
+    await_laps(world)?;
+    if !world.setup.has_sources && !world.setup.has_backups() {
+        world.give_up_losses()?;
+    } else if !world.find_losses()?.is_empty() {
+        return Ok(false);
+    }
+    world.workload.active = true;
+    Ok(true)
 }
 
 /// Nodes get their defects once the volumes have data, and the other faults continue for a while.
@@ -286,7 +326,7 @@ pub(crate) fn is_in_order(world: &World) -> bool {
         && nothing_is_pending(world)
 }
 
-/// Whether no replica is being moved, created or dropped, no snapshot taken, and no volume is growing or being created.
+/// Whether no replica is being moved, created or dropped, no snapshot taken, and no volume is being compared, grown or created.
 fn nothing_is_pending(world: &World) -> bool {
     let is_unchanging = |volume: &Volume| {
         let ready = |replica: &Replica| replica.state == ReplicaState::Ready;
@@ -294,6 +334,7 @@ fn nothing_is_pending(world: &World) -> bool {
         !volume.is_changing()
             && !volume.has_outdated()
             && !volume.is_taking()
+            && !volume.is_being_compared()
             && all_ready
             && volume.growing_to_bytes.is_none()
     };
@@ -306,7 +347,7 @@ fn report(world: &World, volume: VolumeId) -> Option<VolumeReport> {
     running.home(volume).core.report(volume)
 }
 
-fn is_in_sync(world: &World, volume: VolumeId) -> bool {
+pub(crate) fn is_in_sync(world: &World, volume: VolumeId) -> bool {
     report(world, volume).is_some_and(|report| report.is_in_sync())
 }
 
@@ -320,8 +361,9 @@ fn snapshot_clients(world: &World) -> Vec<String> {
     running.flat_map(|running| running.snapshot_clients()).map(|client| format!("{client:?}")).collect()
 }
 
-/// Waits until every disk has been scrubbed completely and no damage is left.
-fn await_scrub(world: &mut World, bytes_per_second: u64) -> Result<(), String> {
+/// Waits until every disk has been scrubbed completely, if the run has a scrub.
+fn await_laps(world: &mut World) -> Result<(), String> {
+    let Some(bytes_per_second) = world.setup.scrub_bytes_per_second else { return Ok(()) };
     let nodes = world.nodes.iter().filter_map(|process| process.node.as_ref());
     let fullest_bytes = nodes.map(|node| node.engine().space().used_bytes).max().unwrap_or(0);
     // Clones and their snapshots can make a lap take longer than any repair.
@@ -330,17 +372,13 @@ fn await_scrub(world: &mut World, bytes_per_second: u64) -> Result<(), String> {
         world.nodes.iter().map(|node| node.node.as_ref().map_or(0, |node| node.scrub_laps().0)).collect()
     };
     let before = laps(world);
-    until(world, HEALING_MAX + 2 * lap, "damage is not repaired", |world| {
-        let looked_at = laps(world).iter().zip(&before).all(|(now, then)| *now >= then + 2);
-        let is_whole = |process: &crate::world::NodeProcess| {
-            process.node.as_ref().is_some_and(|node| node.damaged_extents() == 0)
-        };
-        looked_at && world.nodes.iter().all(is_whole)
+    until(world, HEALING_MAX + 2 * lap, "the scrub does not finish", |world| {
+        laps(world).iter().zip(&before).all(|(now, then)| *now >= then + 2)
     })
 }
 
 /// Whether all disks are idle and all replicas of each segment are at the same position.
-fn at_rest(world: &mut World) -> bool {
+pub(crate) fn at_rest(world: &mut World) -> bool {
     let position = |replica: &Replica| {
         let process = world.nodes.iter().find(|process| process.id() == replica.node)?;
         Some(process.node.as_ref()?.engine().replica(replica.id)?.position)
@@ -439,10 +477,11 @@ fn describe(world: &World) -> String {
         .map(|node| {
             let space = node.node.as_ref().map(|node| node.engine().space());
             format!(
-                "{} up {} refused {} {:?} {space:?}",
+                "{} up {} refused {} damaged {:?} {:?} {space:?}",
                 node.index,
                 node.node.is_some(),
                 node.refused,
+                node.node.as_ref().map(|node| node.lacking_blocks()),
                 node.defect
             )
         })

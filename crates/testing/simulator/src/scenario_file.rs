@@ -1,9 +1,10 @@
 //! Scenarios from files: weights of the kinds of faults, and the set-ups that runs may have. `docs/internals/simulator.md`
-//! describes the format, and `scenarios/` has an example.
+//! describes the format. `scenarios.toml` has a table for each scenario with a name, and `scenarios/` an example of a file.
 
 use crate::faults::Kind;
 use crate::queue::MILLISECOND;
 use crate::setup::Setup;
+use crate::world::Episode;
 use quoin_types::random::Random;
 use quoin_types::{Durability, EXTENT_BYTES};
 use serde::Deserialize;
@@ -19,6 +20,55 @@ pub(crate) struct ScenarioFile {
     pub(crate) faults: BTreeMap<Kind, u64>,
     /// The set-ups that runs may have.
     pub(crate) setup: Bounds,
+    /// A scenario whose faults it has, too.
+    pub(crate) like: Option<String>,
+    /// The kinds that every run has. Each of the others is missing from one run in four.
+    pub(crate) always: Vec<Kind>,
+    pub(crate) features: Vec<Feature>,
+    /// What happens before the random faults begin.
+    pub(crate) episode: Option<Episode>,
+    /// How many times as long clients wait between their requests.
+    pub(crate) slowness: Option<u64>,
+    /// Whether each run has only some of the faults and features.
+    pub(crate) swarm: bool,
+    /// The kinds that a swarm does not combine.
+    pub(crate) conflicts: BTreeMap<Kind, Vec<Kind>>,
+}
+
+/// Something about a scenario's cluster, clients or checks that does not follow from its faults.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Feature {
+    /// Many requests trim or zero long ranges.
+    Trims,
+    /// Volumes can only be opened under a publication.
+    Guarded,
+    /// A guest migrates again and again, and must never wait long.
+    OnlyMigrations,
+    /// All disks are slower than the clients.
+    SlowDisks,
+    /// A modest volume shares such disks with greedy ones.
+    Neighbours,
+    /// One thing is made slow, and the diagnosis must name it.
+    Culprit,
+    /// The managers soon rebuild the copies of storage nodes that are away.
+    QuickRepairs,
+    /// There is a node on which copies can be rebuilt.
+    SpareNode,
+    /// Nodes have defects that last until their copies are replaced (`world/defects.rs`).
+    Defects,
+    /// Copies take longer to fill than an attachment lasts.
+    ShortAttachments,
+    /// Clients name their connections, and leave them with requests under way (`world/client/device.rs`).
+    Reconnects,
+    /// There is no spare node, so lost disks are refilled in place.
+    Refills,
+    /// No takeover can lose the writes that only the gateway remembers (rule W2).
+    OneGateway,
+    /// The link that is cut is always the same, and clients must not wait long.
+    OnlyOneLink,
+    /// In some runs, maps have several pages of entries.
+    LargeMaps,
 }
 
 /// Lists of values, from each of which a run picks one. An empty list keeps the default.
@@ -53,6 +103,7 @@ impl ScenarioFile {
         if let Some((kind, weight)) = file.faults.iter().find(|(_, weight)| **weight > WEIGHT_MAX) {
             return Err(format!("faults: the weight {weight} of {kind:?} is more than {WEIGHT_MAX}"));
         }
+        within("slowness", file.slowness.as_slice(), 1..=100)?;
         file.setup.check()?;
         Ok(file)
     }

@@ -4,15 +4,20 @@ use crate::checker::slowness_is_explained::Culprit;
 use crate::faults::Kind;
 use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
-use crate::world::{Habit, KEY_NAMES};
+use crate::scenario_file::Feature;
+use crate::world::{Episode, Habit, KEY_NAMES, Spread};
 use quoin_backup::{PACK_BYTES_MAX, Tuning};
 use quoin_replication::Timing;
+use quoin_storage_node::node::CHECKPOINT_INTERVAL;
 use quoin_types::random::Random;
 use quoin_types::{Durability, EXTENT_BYTES};
 use std::time::Duration;
 
 /// What a disk needs on its filesystem besides data: the journal, twice while it is recreated, and maps.
 const FILESYSTEM_BYTES_MIN: u64 = 2 << 20;
+
+/// The entries of a map wait in memory until this many have changed.
+const MAPPED_EXTENTS: u64 = 16;
 
 /// One volume of a run.
 #[derive(Clone, Debug)]
@@ -36,7 +41,7 @@ pub(crate) struct VolumeSetup {
 impl VolumeSetup {
     /// Draws one of `count` volumes. If there are several, each is smaller, so that the run takes no longer.
     fn draw(scenario: &Scenario, index: usize, count: usize, replicas: usize, random: &mut Random) -> Self {
-        let fewer = random.pick(&scenario.replicas).min(replicas);
+        let fewer = random.pick(scenario.replicas()).min(replicas);
         let replicas = if count > 1 && random.permille(300) { fewer } else { replicas };
         Self {
             name: format!("volume-{index}"),
@@ -148,8 +153,17 @@ pub(crate) struct Setup {
     /// Whether storage nodes and movers ask for grants.
     pub(crate) is_secure: bool,
     pub(crate) backups: BackupSetup,
-    /// Whether the last gateway does not know sources, until the faults end.
+    /// Whether the last gateway does not know sources and comparisons, until the faults end. Disks keep their format so long.
     pub(crate) has_old_gateway: bool,
+    /// What happens before the random faults begin.
+    pub(crate) episode: Option<Episode>,
+    /// Which copies rot, if any do.
+    pub(crate) rot: Option<Spread>,
+    /// Whether maps are read through a cache, as on real filesystems.
+    pub(crate) caches_maps: bool,
+    pub(crate) checkpoint_interval: Duration,
+    /// How many times the faults come. In between, the cluster gets time to recover.
+    pub(crate) rounds: u64,
     /// What is made slow before the first volume is diagnosed.
     pub(crate) culprit: Option<Culprit>,
     /// Whether there is no spare node, so that lost disks are refilled in place.
@@ -211,14 +225,16 @@ impl Setup {
 
     /// Draws the set-up of a run.
     pub(crate) fn draw(scenario: &Scenario, seed: u64) -> Self {
+        let scenario = &scenario.of_run(seed);
         let random = &mut Random::split(seed, 1);
-        let replicas = random.pick(&scenario.replicas);
+        let more = &mut Random::split(seed, 40);
+        let replicas = random.pick(scenario.replicas());
         let nodes = replicas.max(2) + random.index(2) + scenario.spares();
-        let count = random.pick(&scenario.volumes);
+        let count = random.pick(scenario.volumes());
         let gateways = 2 + random.index(2);
         let setup = Self {
             nodes,
-            gateways: if scenario.has_one_gateway() { 1 } else { gateways },
+            gateways: if scenario.has(Feature::OneGateway) { 1 } else { gateways },
             shards_max: Random::split(seed, 20).pick(&[1, 2, 2, 3]),
             local_gateways: random.permille(300) && !scenario.troubles_one(),
             volumes: (0..count)
@@ -251,23 +267,27 @@ impl Setup {
             depth: random.between(1, 6) as usize,
             hot_blocks: random.pick(&[6, 16, 40]),
             // More volumes have more clients. They must not use up the requests sooner, or there would be fewer faults.
-            request_gap: random.pick(&[1, 3, 8]) * MILLISECOND * scenario.slowness() * (count as u64 + 1) / 2,
+            request_gap: random.pick(&[1, 3, 8])
+                * MILLISECOND
+                * scenario.file.slowness.unwrap_or(1)
+                * (count as u64 + 1)
+                / 2,
             client_timeout: random.pick(&[SECOND, 4 * SECOND]),
             operations: random.between(500, 800),
             fault_gap: random.pick(&[20, 60, 150]) * MILLISECOND,
             fault_time: random.pick(&[10, 60, 300]) * MILLISECOND,
             faults: scenario.draw_faults(random),
             iscsi: scenario.has_iscsi(),
-            has_reconnects: scenario.has_reconnects(),
+            has_reconnects: scenario.has(Feature::Reconnects),
             fills: false,
-            trims: scenario.trims(),
-            guarded: scenario.guards(),
+            trims: scenario.has(Feature::Trims),
+            guarded: scenario.has(Feature::Guarded),
             shared: scenario.shares(),
-            only_migrates: scenario.only_migrates(),
+            only_migrates: scenario.has(Feature::OnlyMigrations),
             troubles_one: scenario.troubles_one(),
-            only_cuts_a_link: scenario.only_cuts_a_link(),
-            has_defects: scenario.has_defects(),
-            has_short_attachments: scenario.has_short_attachments(),
+            only_cuts_a_link: scenario.has(Feature::OnlyOneLink),
+            has_defects: scenario.has(Feature::Defects),
+            has_short_attachments: scenario.has(Feature::ShortAttachments),
             has_sources: false,
             has_standbys: scenario.has_standbys,
             has_restores: scenario.has_restores,
@@ -276,16 +296,35 @@ impl Setup {
             is_secure: Random::split(seed, 39).permille(500),
             backups: BackupSetup::default(),
             has_old_gateway: false,
+            episode: scenario.file.episode,
+            rot: scenario
+                .has_rot()
+                .then(|| more.pick(&[Spread::OneCopy, Spread::ByExtent, Spread::Anywhere])),
+            // A cache would hide damaged entries from the scrub of such small maps.
+            caches_maps: more.one_in(2) && !scenario.has_rot() && scenario.file.episode.is_none(),
+            checkpoint_interval: more.pick(&[
+                Duration::from_secs(2),
+                Duration::from_secs(2),
+                CHECKPOINT_INTERVAL,
+            ]),
+            rounds: if scenario.file.episode.is_some() { 1 } else { more.pick(&[1, 1, 1, 2, 3]) },
             culprit: None,
-            refills: scenario.refills(),
-            replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
+            refills: scenario.has(Feature::Refills),
+            replace_after: if scenario.has(Feature::QuickRepairs) {
+                Duration::from_secs(1)
+            } else {
+                Duration::from_secs(600)
+            },
         };
         let setup = if scenario.fills() { setup.filled(random) } else { setup };
-        let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
-        let setup = if scenario.has_neighbours() { setup.with_neighbours(random) } else { setup };
-        let setup =
-            if scenario.has_culprit() { setup.with_culprit(Culprit::of(seed), random) } else { setup };
-        let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
+        let setup = if scenario.has(Feature::SlowDisks) { setup.slowed(random) } else { setup };
+        let setup = if scenario.has(Feature::Neighbours) { setup.with_neighbours(random) } else { setup };
+        let setup = if scenario.has(Feature::Culprit) {
+            setup.with_culprit(Culprit::of(seed), random)
+        } else {
+            setup
+        };
+        let setup = if scenario.has(Feature::Defects) { setup.with_defects(random) } else { setup };
         let setup = if setup.has_short_attachments { setup.with_slow_copies(random) } else { setup };
         let setup = if setup.only_cuts_a_link { setup.with_patient_clients() } else { setup };
         let setup = if setup.shared { setup.with_turns(random) } else { setup };
@@ -300,13 +339,50 @@ impl Setup {
             // Their rounds are seconds apart.
             setup.request_gap *= 2;
         }
+        if setup.rot.is_some() {
+            setup.has_old_gateway |= !setup.shared && more.one_in(5);
+            if more.one_in(2) {
+                let volume = &mut setup.volumes[0];
+                (volume.segments, volume.segment_bytes) = (1, (MAPPED_EXTENTS + 4) * EXTENT_BYTES);
+            }
+        }
+        if scenario.has(Feature::LargeMaps) && more.one_in(3) {
+            setup = setup.with_large_maps();
+        }
+        let setup = if let Some(episode) = setup.episode { setup.with_episode(episode) } else { setup };
         let setup = if scenario.has_keys { setup.encrypted(random) } else { setup };
         let setup = if setup.refills {
             Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
         } else {
             setup
         };
-        scenario.bounds.apply(setup, random)
+        scenario.file.setup.apply(setup, random)
+    }
+
+    /// The same set-up with two pages of entries in each map, so that a write does not replace all of them.
+    fn with_large_maps(mut self) -> Self {
+        self.volumes.truncate(1);
+        (self.volumes[0].segments, self.volumes[0].segment_bytes) = (1, 80 * EXTENT_BYTES);
+        Self { capacity_bytes: 128 << 20, ..self }
+    }
+
+    /// The same set-up with what an episode needs.
+    fn with_episode(mut self, episode: Episode) -> Self {
+        self.volumes.truncate(1);
+        let volume = &mut self.volumes[0];
+        volume.segments = 1;
+        volume.segment_bytes = EXTENT_BYTES * if episode == Episode::Salvage { 24 } else { MAPPED_EXTENTS };
+        volume.min_replicas = u32::from(volume.replicas == 2);
+        Self {
+            nodes: volume.replicas + usize::from(episode == Episode::LostBlock),
+            local_gateways: false,
+            has_old_gateway: false,
+
+            resync_bytes_per_second: Some(1 << 20),
+            scrub_bytes_per_second: Some(8 << 20),
+            operations: self.operations / 2,
+            ..self
+        }
     }
 
     /// The same set-up with clients that wait for a cut to be noticed, and whose gateways are all on one side of it.
@@ -370,6 +446,11 @@ impl Setup {
             || self.has_backups()
             || self.has_policy
             || self.faults.iter().any(|kind| matches!(kind, Kind::Snapshot | Kind::Group))
+    }
+
+    /// Whether the managers have copies compared without being asked, until the faults end.
+    pub(crate) fn compares_regularly(&self) -> bool {
+        self.rot.is_some() || self.episode == Some(Episode::DroppedWrite)
     }
 
     pub(crate) fn has_backups(&self) -> bool {

@@ -92,7 +92,7 @@ fn a_storage_node_can_go_back_until_the_last_role_is_upgraded() {
         roles.until_healthy();
     }
     until("the disk to have the new format", PATIENCE, || match roles.metric("node-1", FORMAT)? {
-        3.0 => Ok(()),
+        5.0 => Ok(()),
         format => Err(format.to_string()),
     });
 
@@ -100,7 +100,7 @@ fn a_storage_node_can_go_back_until_the_last_role_is_upgraded() {
     roles.version = Version::V0_2;
     roles.start_again("storage-node", "node-1");
     roles.finish("node-1").code(1);
-    assert!(roles.log("node-1").contains("superblock has format version 3"), "{}", roles.log("node-1"));
+    assert!(roles.log("node-1").contains("superblock has format version 5"), "{}", roles.log("node-1"));
     assert!(nbd.read(0, 8192).unwrap() == [[2; 4096], [1; 4096]].concat());
 }
 

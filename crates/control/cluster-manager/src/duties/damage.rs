@@ -3,12 +3,12 @@
 //! A storage node can only repair an extent through a gateway, and some volumes are never attached. Damage may be beyond
 //! repair, so an attempt ends when it makes no progress. The next one starts much later, or when a node has returned.
 
-use super::Duty;
+use super::{Duty, note};
 use crate::live::Presence;
 use crate::view::View;
 use quoin_cluster::{ClusterTime, Command};
 use quoin_types::VolumeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// For how many heartbeats an attempt continues without progress.
 const ATTEMPT: u32 = 30;
@@ -19,6 +19,8 @@ const PAUSE: u32 = 600;
 pub(crate) struct Damage {
     volumes: BTreeMap<VolumeId, Stage>,
     nodes_online: usize,
+    /// The volumes whose lost blocks are on record as an event.
+    with_lost_blocks: BTreeSet<VolumeId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +41,20 @@ impl Damage {
         matches!(self.volumes.get(&volume), Some(Stage::Attempt { .. }))
     }
 
+    /// Records an event for each volume that has lost blocks, once for as long as it has damage.
+    fn note_losses(&mut self, view: View<'_>, damaged: &BTreeMap<VolumeId, u64>) -> Vec<Command> {
+        self.with_lost_blocks.retain(|id| damaged.contains_key(id));
+        let unnoted = damaged.keys().filter(|id| !self.with_lost_blocks.contains(id));
+        let volumes = unnoted.filter_map(|id| view.state.volumes().get(id));
+        let lost: Vec<_> = volumes.filter(|volume| !view.lost_ranges(volume).is_empty()).collect();
+        self.with_lost_blocks.extend(lost.iter().map(|volume| volume.id));
+        let text =
+            |name| format!("volume {name} has blocks that no copy in reach can supply; reading them fails");
+        lost.iter()
+            .filter_map(|volume| note(view.state, "blocks_lost", &volume.name, text(&volume.name)))
+            .collect()
+    }
+
     /// All such volumes.
     pub(super) fn volumes(&self) -> impl Iterator<Item = VolumeId> {
         self.volumes.keys().copied().filter(|id| self.needs_gateway(*id))
@@ -46,7 +62,8 @@ impl Damage {
 }
 
 impl Duty for Damage {
-    fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
+    fn run(&mut self, view: View<'_>) -> Vec<Command> {
+        let View { state, live, .. } = view;
         let online = state.nodes().values().filter(|node| live.node_presence(node) == Presence::Online);
         let reports: Vec<_> = online.filter_map(|node| live.node_report(node)).collect();
         let mut damaged: BTreeMap<VolumeId, u64> = BTreeMap::new();
@@ -54,6 +71,7 @@ impl Duty for Damage {
             let sum = damaged.entry(VolumeId(*volume)).or_default();
             *sum = sum.saturating_add(*extents);
         }
+        let notes = self.note_losses(view, &damaged);
         let (now, has_node_returned) = (live.now(), reports.len() > self.nodes_online);
         let next = |(id, extents): (VolumeId, u64)| {
             // A single copy has nothing to be repaired from.
@@ -72,7 +90,7 @@ impl Duty for Damage {
             };
             Some((id, stage))
         };
-        *self = Self { volumes: damaged.into_iter().filter_map(next).collect(), nodes_online: reports.len() };
-        Vec::new()
+        (self.volumes, self.nodes_online) = (damaged.into_iter().filter_map(next).collect(), reports.len());
+        notes
     }
 }

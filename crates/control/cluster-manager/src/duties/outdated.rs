@@ -3,6 +3,7 @@
 //! for one before another copy is made.
 
 use crate::live::AttachmentReport;
+use crate::view::View;
 use quoin_cluster::commands::{DropOutdated, Readmit, ReadmitSegment};
 use quoin_cluster::{Attachment, Command, Replica, Segment, SegmentAt, State, Volume};
 use quoin_types::ReplicaId;
@@ -10,11 +11,12 @@ use std::collections::BTreeSet;
 
 /// The next step for the outdated copies of segments that have no change.
 pub(super) fn next_step(
-    state: &State,
+    view: View<'_>,
     volume: &Volume,
     attachment: &Attachment,
     report: &AttachmentReport,
 ) -> Option<Command> {
+    let state = view.state;
     let (mut readmitted, mut complete) = (Vec::new(), Vec::new());
     for (at, segment) in volume.segments_at() {
         if segment.change.is_some() || segment.outdated().next().is_none() || !report.is_settled(at) {
@@ -22,7 +24,10 @@ pub(super) fn next_step(
         }
         let is_good = |voter: &&Replica| state.is_there(voter) && report.in_sync(voter);
         if segment.voters().filter(is_good).count() >= volume.settings.replicas as usize {
-            complete.push(at);
+            let usable = segment.outdated().filter(|copy| !report.has_failed(copy));
+            let is_needless = view.knows_damage_of(segment)
+                && !view.may_have_the_only_blocks(volume, segment.voters(), usable);
+            complete.extend(is_needless.then_some(at));
         } else {
             readmitted.extend(readmit(state, volume, at, segment, report));
         }

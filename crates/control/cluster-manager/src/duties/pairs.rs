@@ -1,5 +1,6 @@
 //! Lets one of two voters continue alone (rule C3). Clients wait until then.
 
+use super::reached;
 use crate::live::AttachmentReport;
 use crate::view::View;
 use quoin_cluster::commands::Shrink;
@@ -40,7 +41,14 @@ impl Pairs {
                 let remove = dispensable(view.state, segment, report, is_gone)?;
                 Some(Command::Shrink(Shrink { volume: volume.id, epoch: report.epoch, segment: at, remove }))
             });
-        shrinks.collect()
+        let shrinks: Vec<Command> = shrinks.collect();
+        // C8: first the point at which it goes on alone.
+        let is_shrunk =
+            |at| shrinks.iter().any(|it| matches!(it, Command::Shrink(shrink) if shrink.segment == at));
+        let record = (!shrinks.is_empty())
+            .then(|| reached::record(view, volume, report, |at, _| is_shrunk(at)))
+            .flatten();
+        record.into_iter().chain(shrinks).collect()
     }
 }
 

@@ -7,7 +7,9 @@ use super::stewards::{Slots, Stewards};
 use super::{Duty, outdated, sources};
 use crate::live::AttachmentReport;
 use crate::view::View;
-use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence, FinishSharedFence};
+use quoin_cluster::commands::{
+    CommitSnapshot, EnterJoint, FinishAndKeep, FinishChange, FinishFence, FinishSharedFence,
+};
 use quoin_cluster::majority::Tally;
 use quoin_cluster::{
     Attachment, ChangeStage, Command, Feature, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
@@ -72,8 +74,8 @@ fn next_step(view: View<'_>, volume: &Volume) -> Option<Command> {
     sources::next_step(volume, attachment, report)
         .or_else(|| commit_snapshot(state, volume, attachment, report))
         .or_else(|| enter_joint(volume, attachment, report))
-        .or_else(|| finish(volume, attachment, report))
-        .or_else(|| outdated::next_step(state, volume, attachment, report))
+        .or_else(|| finish(view, volume, attachment, report))
+        .or_else(|| outdated::next_step(view, volume, attachment, report))
 }
 
 fn stage(segment: &Segment) -> Option<ChangeStage> {
@@ -133,10 +135,27 @@ fn enter_joint(volume: &Volume, attachment: &Attachment, report: &AttachmentRepo
 
 /// For segments that are settled: what was acknowledged before the joint configuration is durable on a majority of the
 /// next voters (rule C1).
-fn finish(volume: &Volume, attachment: &Attachment, report: &AttachmentReport) -> Option<Command> {
+fn finish(
+    view: View<'_>,
+    volume: &Volume,
+    attachment: &Attachment,
+    report: &AttachmentReport,
+) -> Option<Command> {
     let joint = volume.segments_at().filter(|(_, segment)| stage(segment) == Some(ChangeStage::Joint));
-    let settled = joint.filter(|(at, _)| report.is_settled(*at));
-    let segments: Vec<SegmentAt> = settled.map(|(at, _)| at).collect();
+    let settled = joint.filter(|(at, segment)| report.is_settled(*at) && view.knows_damage_of(segment));
+    let must_keep = |segment: &Segment| {
+        let leaves =
+            |voter: &&Replica| !segment.next_voters().any(|next| next == *voter) && !report.has_failed(voter);
+        view.state.supports(Feature::LostBlocks)
+            && view.may_have_the_only_blocks(volume, segment.next_voters(), segment.voters().filter(leaves))
+    };
+    let (keeping, others): (Vec<_>, Vec<_>) = settled.partition(|(_, segment)| must_keep(segment));
+    let places = |all: Vec<(SegmentAt, &Segment)>| Vec::from_iter(all.into_iter().map(|(at, _)| at));
     let (volume, epoch) = (volume.id, attachment.epoch);
+    if !keeping.is_empty() {
+        quoin_types::mark!("changes.replaced_copy_is_kept");
+        return Some(FinishAndKeep { volume, epoch, segments: places(keeping) }.into());
+    }
+    let segments = places(others);
     (!segments.is_empty()).then_some(Command::FinishChange(FinishChange { volume, epoch, segments }))
 }

@@ -10,7 +10,8 @@ use crate::live::{AttachmentReport, Presence};
 use crate::view::View;
 use quoin_cluster::commands::{AssignSteward, Detach};
 use quoin_cluster::{
-    Attachment, ChangeStage, ClusterTime, Command, Feature, Replica, Segment, State, Volume, VolumeStage,
+    Attachment, ChangeStage, ClusterTime, Command, Feature, Replica, Segment, SegmentAt, State, Volume,
+    VolumeStage,
 };
 use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most volumes that one gateway is the steward of. Fences and rollbacks exceed that, because clients wait for them,
 /// and so do groups of snapshots, or a large group would wait for itself.
 pub(super) const STEWARDED_MAX: usize = 4;
-/// How many of them may only be filled or trimmed. That can take hours, and must leave room for repairs.
+/// How many of them may only be filled, trimmed or compared. That can take hours, and must leave room for repairs.
 const BACKGROUND_MAX: usize = 2;
 /// The pause between two stewards that are cut off doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 7;
@@ -60,7 +61,7 @@ impl Impasse {
 /// How many more volumes each gateway may take as a steward.
 pub(super) struct Slots {
     free: BTreeMap<GatewayId, (InstanceId, isize)>,
-    /// How many volumes each gateway fills or trims as their steward.
+    /// How many volumes each gateway fills, trims or compares as their steward.
     background: BTreeMap<GatewayId, usize>,
 }
 
@@ -78,13 +79,13 @@ impl Slots {
             {
                 *slots -= 1;
                 *background.entry(steward.gateway.clone()).or_default() +=
-                    usize::from(volume.has_background_work());
+                    usize::from(volume.has_background_work() || volume.is_being_compared());
             }
         }
         Self { free, background }
     }
 
-    /// Takes a slot for a volume that only has to be filled or trimmed.
+    /// Takes a slot for a volume that only has to be filled, trimmed or compared.
     fn take_background(&mut self, view: View<'_>, volume: &Volume) -> Option<(GatewayId, InstanceId)> {
         let busy = std::mem::take(&mut self.background);
         let has_room = |id: &GatewayId| busy.get(id).is_none_or(|count| *count < BACKGROUND_MAX);
@@ -95,7 +96,7 @@ impl Slots {
         taken
     }
 
-    /// Whether a steward that has finished its other work may stay to fill or trim. If not, it no longer counts.
+    /// Whether a steward that has finished its other work may stay to fill, trim or compare. If not, it no longer counts.
     fn keeps_background(&mut self, gateway: &GatewayId) -> bool {
         let Some(count) = self.background.get_mut(gateway).filter(|count| **count > BACKGROUND_MAX) else {
             return true;
@@ -151,7 +152,9 @@ impl Stewards {
             // T2: the successor is about to attach, and does a steward's work, too.
             None if volume.next_in_turn().is_some() => return None,
             None if self.needs_steward(view, volume) => fenced.cloned(),
-            None if self.background.is_promising(view, volume) && can_be_stewarded(view.state, volume) => {
+            None if (self.background.is_promising(view, volume) || can_be_compared(view, volume))
+                && can_be_stewarded(view.state, volume) =>
+            {
                 return slots.take_background(view, volume).map(|next| assign(volume, next));
             }
             Some(steward) if steward.purpose.is_steward() => {
@@ -232,13 +235,18 @@ impl Stewards {
         report: &AttachmentReport,
         slots: &mut Slots,
     ) -> Option<Command> {
-        let is_done = |(at, segment)| report.is_current(at) && is_at_rest(view, volume, segment, report);
+        let is_done = |(at, segment): (SegmentAt, _)| {
+            // C8: only an operator can help, or a node that returns.
+            let is_stopped =
+                volume.was_set_back(at.index) && report.reached.get(&at.index).is_some_and(|it| it.missing);
+            report.is_current(at) && (is_stopped || is_at_rest(view, volume, segment, report))
+        };
+        let can_fill =
+            self.background.is_promising(view, volume) && view.live.knows_sources(&steward.gateway);
         let has_work = volume.is_awaited()
             || view.duties.damage.needs_gateway(volume.id)
             || !volume.segments_at().all(is_done)
-            || (self.background.is_promising(view, volume)
-                && view.live.knows_sources(&steward.gateway)
-                && slots.keeps_background(&steward.gateway));
+            || ((can_fill || can_be_compared(view, volume)) && slots.keeps_background(&steward.gateway));
         if has_work && !is_hopeless(view.state, volume) {
             return None;
         }
@@ -270,6 +278,13 @@ fn may_have(view: View<'_>, volume: &Volume, gateway: &GatewayId) -> bool {
     (!volume.needs_sources() || view.live.knows_sources(gateway))
         && (!volume.is_encrypted() || view.live.knows_encryption(gateway))
         && (view.live.knows_groups(gateway) || !volume.is_in_unfinished_group())
+}
+
+/// Whether a comparison waits, and any steward would carry it out.
+fn can_be_compared(view: View<'_>, volume: &Volume) -> bool {
+    volume.is_being_compared()
+        && !volume.has_been_set_back()
+        && view.live.online_gateways().all(|(_, gateway)| gateway.knows_comparisons)
 }
 
 fn can_be_stewarded(state: &State, volume: &Volume) -> bool {

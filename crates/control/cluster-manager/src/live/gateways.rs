@@ -38,6 +38,8 @@ pub(crate) struct GatewayReport {
     pub(crate) knows_groups: bool,
     /// Whether it is new enough for shared volumes.
     knows_turns: bool,
+    /// Whether it is new enough to compare copies.
+    pub(crate) knows_comparisons: bool,
     /// Whether it is new enough to probe storage nodes.
     pub(crate) probes: bool,
     /// Missing if the gateway is older than 0.4.0.
@@ -111,6 +113,7 @@ impl Live {
             knows_encryption: heartbeat.knows_encryption,
             knows_groups: heartbeat.knows_groups,
             knows_turns: heartbeat.knows_turns,
+            knows_comparisons: heartbeat.knows_comparisons,
             probes: heartbeat.probes,
             seen: heartbeat.seen.map(|seen| self.read_seen(seen)),
             load: heartbeat.load,

@@ -25,7 +25,7 @@ mod restarts;
 mod seen;
 mod shutdowns;
 mod space;
-mod upgrade;
+pub(crate) mod upgrade;
 
 pub(crate) use clocks::clock_offset;
 pub(crate) use gateways::{GatewayReport, InUse};

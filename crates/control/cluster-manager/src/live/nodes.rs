@@ -1,7 +1,7 @@
 //! What storage nodes reported recently. Reports are kept by start, so that nothing is concluded from an earlier one.
 
 use super::{Live, Presence};
-use quoin_api::v1::ReplicaLimit;
+use quoin_api::v1::{LackingBlocks, ReplicaLimit};
 use quoin_cluster::planner::sizes::{CopySize, Sizes};
 use quoin_cluster::space::Space;
 use quoin_cluster::{Cause, ClusterTime, Node};
@@ -22,6 +22,14 @@ pub(crate) struct NodeReport {
     pub(crate) damaged_extents: u64,
     /// The same by the id of the volume.
     pub(crate) damaged_volumes: BTreeMap<u64, u64>,
+    /// The blocks that its replicas lack.
+    pub(crate) lacking: Vec<LackingBlocks>,
+    /// Whether that list is not complete.
+    pub(crate) lacks_more: bool,
+    /// The least time between two laps of its scrub; `None` if it does not scrub.
+    pub(crate) scrub_interval: Option<Duration>,
+    /// Whether it can record lost blocks, once its disk has the format (rule E8).
+    pub(crate) knows_losses: bool,
     /// Others use the filesystem, too, and have left no room for the rest of the capacity.
     pub(crate) filesystem_full: bool,
     /// The disk cannot keep up with what is written to it.

@@ -28,6 +28,10 @@ pub(crate) struct AttachmentReport {
     pub(crate) exclusive: bool,
     /// How far the volume is filled from a source. Boxed, because most volumes have none.
     fill: Option<Box<v1::FillReport>>,
+    /// C8: how far some segments have come, by their index.
+    pub(crate) reached: BTreeMap<u32, v1::Reached>,
+    /// What the comparison of its copies has found so far.
+    pub(crate) comparison: Option<Box<v1::Comparison>>,
     /// Whether a steward has trimmed a retained volume.
     pub(crate) trimmed: bool,
     /// A snapshot of this attachment after which nothing was written.
@@ -236,6 +240,8 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             exclusive: message.exclusive,
             fill: message.fill.clone().map(Box::new),
             trimmed: message.trimmed,
+            reached: message.reached.clone(),
+            comparison: message.comparison.clone().map(Box::new),
             unchanged_since: (message.unchanged_since > 0).then_some(SnapshotId(message.unchanged_since)),
             pauses: message
                 .pauses

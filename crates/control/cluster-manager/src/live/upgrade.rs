@@ -3,13 +3,31 @@
 use super::Live;
 use quoin_cluster::{Feature, State};
 
-/// The format that disks get after an upgrade to this version.
-const DISK_FORMAT: u32 = 3;
+/// The format that disks get when all roles run at least version 0.3.0.
+const BORROWING_FORMAT: u32 = 3;
+/// The same for version 0.5.0.
+pub(crate) const LOSSES_FORMAT: u32 = 5;
 
 impl Live {
     /// The format that a disk with this one is to get, if any.
-    pub(crate) fn next_disk_format(&self, state: &State, current: u32) -> Option<u32> {
-        ((1..DISK_FORMAT).contains(&current) && self.are_all_upgraded(state)).then_some(DISK_FORMAT)
+    pub(crate) fn next_disk_format(&self, state: &State, current: u32, knows_losses: bool) -> Option<u32> {
+        if knows_losses && current < LOSSES_FORMAT && self.may_record_losses(state) {
+            return Some(LOSSES_FORMAT);
+        }
+        ((1..BORROWING_FORMAT).contains(&current) && self.are_all_upgraded(state)).then_some(BORROWING_FORMAT)
+    }
+
+    /// Once one disk has the format, the upgrade was over. A new disk then does not wait for nodes that are silent, because
+    /// it may have to replace their copies.
+    fn may_record_losses(&self, state: &State) -> bool {
+        let reports = || state.nodes().values().map(|node| self.node_report(node));
+        let is_upgraded = || {
+            self.are_all_upgraded(state)
+                && self.gateways().values().all(|gateway| gateway.knows_comparisons)
+                && reports().all(|report| report.is_some_and(|it| it.knows_losses))
+        };
+        state.supports(Feature::LostBlocks)
+            && (reports().flatten().any(|it| it.disk_format >= LOSSES_FORMAT) || is_upgraded())
     }
 
     /// Gateways and movers have no limit on snapshots, so those of version 0.3.0 will do.
@@ -61,8 +79,8 @@ mod tests {
         }
         let heartbeat = GatewayHeartbeatRequest { knows_sources, ..Default::default() };
         live.record_gateway_report(InstanceId([1; 16]), &heartbeat);
-        assert_eq!([0, 3].map(|current| live.next_disk_format(&state, current)), [None; 2]);
-        live.next_disk_format(&state, 2)
+        assert_eq!([0, 3].map(|current| live.next_disk_format(&state, current, false)), [None; 2]);
+        live.next_disk_format(&state, 2, false)
     }
 
     #[test]

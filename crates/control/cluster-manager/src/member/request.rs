@@ -35,6 +35,7 @@ macro_rules! requests {
                 retain_volume RetainVolume(v1::RetainVolumeRequest) -> v1::DeleteVolumeReply = volumes::retain, Controllers, Changes;
                 clone_volume CloneVolume(v1::CloneVolumeRequest) -> v1::Volume = clones::create, Controllers, Grows;
                 flatten_volume FlattenVolume(v1::FlattenVolumeRequest) -> v1::Volume = clones::flatten, Controllers, Changes;
+                verify_volume VerifyVolume(v1::VerifyVolumeRequest) -> v1::Volume = verify::verify, Admins, Changes;
                 forget_source ForgetSource(v1::ForgetSourceRequest) -> v1::Volume = clones::forget_source, Admins, Changes;
                 roll_back RollBack(v1::RollBackRequest) -> v1::RollBackReply = rollback::roll_back, Controllers, Grows;
                 hold_snapshot HoldSnapshot(v1::HoldSnapshotRequest) -> v1::HoldSnapshotReply = snapshots::hold, Controllers, Changes;

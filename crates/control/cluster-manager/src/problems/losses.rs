@@ -7,6 +7,8 @@ use crate::remark::Remark;
 use crate::view::View;
 use quoin_api::v1::{self, Remedy};
 use quoin_cluster::{Process, Volume};
+use quoin_types::NodeId;
+use std::collections::BTreeSet;
 
 /// What to do if the missing copies of a volume never come back, for somebody who has just tried to give them up.
 /// `None` if it continues by itself.
@@ -41,6 +43,9 @@ fn suggestion(volume: &v1::Volume) -> Option<Remark> {
 pub(super) fn remedy(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Finding> {
     let last_resort = suggestion(message)?;
     let absent = Remains::of(*view, volume).absent_nodes();
+    if volume.has_been_set_back() {
+        return Some(Subject::Volume(volume.id).has((Rank::Stalled, set_back(view, volume, &absent))));
+    }
     let remark = if absent.iter().all(|node| view.is_long_gone(&view.state.nodes()[node])) {
         last_resort
     } else {
@@ -52,6 +57,25 @@ pub(super) fn remedy(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> 
     let finding =
         Subject::Volume(volume.id).has((rank, remark.prefixed(&format!("volume {}: ", volume.name))));
     Some(finding.because_of(&Vec::from_iter(absent.into_iter().map(Process::Node))))
+}
+
+/// Rule C8.
+fn set_back(view: &View<'_>, volume: &Volume, absent: &BTreeSet<NodeId>) -> Remark {
+    let name = &volume.name;
+    let absent: Vec<String> = absent.iter().map(|node| view.node_name(*node)).collect();
+    let first = if absent.is_empty() {
+        String::new()
+    } else {
+        format!("first bring back {}; then ", first_few(&absent))
+    };
+    let text = format!(
+        "volume {name} is stopped, because its copies lack writes that they had made durable: a disk was set back to an earlier state; {first}"
+    );
+    Remark::suggest(
+        &text,
+        &format!("quoin volume salvage {name}"),
+        " says which copy is the newest, and continues from it",
+    )
 }
 
 pub(super) fn salvaged(volume: &Volume) -> Option<Problem> {

@@ -26,6 +26,9 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
     match message.health() {
         v1::NodeHealth::Unreachable => {
             let (rank, outlook) = match view.duties.repair.outlook(node.id) {
+                Some(Outlook::Empty) if let Some(volume) = view.kept_for_blocks_on(node).next() => {
+                    (Rank::Endangered, format!("; {}", crate::drain::may_have_lost_blocks(volume)).into())
+                }
                 Some(Outlook::NoRoom) if !view.is_long_gone(node) => {
                     (Rank::Endangered, format!("; {NO_ROOM}").into())
                 }
@@ -40,7 +43,11 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
         }
         v1::NodeHealth::Faulty => {
             let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
-            let outlook = if rank == Rank::Notable { Remark::from("; no volume needs it") } else { outlook };
+            let outlook = match view.kept_for_blocks_on(node).next() {
+                Some(volume) => format!("; {}", crate::drain::may_have_lost_blocks(volume)).into(),
+                None if rank == Rank::Notable => Remark::from("; no volume needs it"),
+                None => outlook,
+            };
             found.push((rank, outlook.prefixed(&format!("storage node {} {}", node.name, message.detail))));
         }
         v1::NodeHealth::Refused if let Some(why) = view.node_shut_out(node) => {

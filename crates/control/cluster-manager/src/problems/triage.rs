@@ -80,6 +80,10 @@ impl<'a> Triage<'a> {
     }
 
     fn suspect(&self, volume: &Volume, outline: &Outline) -> Option<Rank> {
+        if volume.has_been_set_back() {
+            return Some(Rank::Stalled);
+        }
+        let differs = volume.comparison.as_ref().is_some_and(|last| !last.undecided.is_empty());
         let may_be_behind = match &volume.attachment {
             None => volume.dirty,
             Some(attachment) => {
@@ -92,7 +96,7 @@ impl<'a> Triage<'a> {
                 }
             }
         };
-        if may_be_behind || outline.stage != VolumeStage::Ready || self.lacks_copies(outline) {
+        if may_be_behind || differs || outline.stage != VolumeStage::Ready || self.lacks_copies(outline) {
             return Some(Rank::Endangered);
         }
         let is_lossy = volume.is_newly_salvaged()

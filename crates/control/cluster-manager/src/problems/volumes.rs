@@ -1,7 +1,7 @@
 //! What is wrong with volumes.
 
 use super::blame::{self, Blame};
-use super::{Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, losses, sources};
+use super::{Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, losses, lost_blocks, sources};
 use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::remark::Remark;
@@ -72,6 +72,8 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Find
     let found = [
         missing.map(|problem| own(problem).because_of(&blame.lost)),
         losses::remedy(view, volume, message),
+        lost_blocks::lost(view, volume, message).map(own),
+        lost_blocks::undecided(volume).map(own),
         behind(view, volume, message).map(|problem| own(problem).because_of(why_behind.unwrap_or_default())),
         on_one_machine(view, volume, message).map(own),
         too_few(view, volume).map(|problem| own(problem).because_of(&blame.lost)),

@@ -5,10 +5,10 @@
 //! refused once that attachment has ended.
 
 use super::{Outcome, check_epoch, move_events, outdated};
-use crate::codec::codec;
+use crate::codec::{amendment_codec, codec};
 use crate::segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
 use crate::{Feature, Node, Refusal, State, Volume, rules};
-use quoin_api::v1;
+use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::limits::{MEMBERS_MAX, REPLICAS_MAX};
 use quoin_types::{Epoch, Generation, NodeId, ReplicaId, ReplicaRole, SegmentId, VolumeId};
 use std::collections::BTreeSet;
@@ -215,8 +215,33 @@ pub struct FinishChange {
 
 codec!(FinishChange <=> v1::StepCommand { volume, epoch, segments });
 
+/// Like [`FinishChange`], but the voters that leave become outdated copies, because they may have blocks that all others
+/// have lost (rule D1).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FinishAndKeep {
+    /// The volume.
+    pub volume: VolumeId,
+    /// As in [`FinishChange`].
+    pub epoch: Epoch,
+    /// The segments.
+    pub segments: Vec<SegmentAt>,
+}
+
+amendment_codec!(FinishAndKeep <=> stored::FinishAndKeep { epoch, segments });
+
+impl FinishAndKeep {
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let Self { volume, epoch, segments } = self.clone();
+        FinishChange { volume, epoch, segments }.finish(state, true).map(drop)
+    }
+}
+
 impl FinishChange {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        self.finish(state, false)
+    }
+
+    fn finish(&self, state: &mut State, keeps_leaving: bool) -> Result<Outcome, Refusal> {
         let Self { volume: id, epoch, ref segments } = *self;
         let is_joint = |_: &Segment, change: &Change| change.stage == ChangeStage::Joint;
         let volume = attached(state, id, epoch)?;
@@ -224,12 +249,19 @@ impl FinishChange {
         let changes = segments.iter().filter_map(|at| volume.segments[at.index as usize].change.as_ref());
         let removed = changes.flat_map(|change| &change.remove).copied().collect();
         let (lost, drained) = nodes_of(state, volume, &removed);
+        let leaving =
+            volume.replicas().map(|(.., replica)| replica).filter(|replica| removed.contains(&replica.id));
+        let kept =
+            leaving.filter(|replica| keeps_leaving && !state.retired_disks.contains_key(&replica.disk));
+        let kept: Vec<ReplicaId> = kept.map(|replica| replica.id).collect();
         let is_announced = has_announced_move(volume, segments);
         state.change_volume(id, |volume| {
             for at in segments {
                 let segment = &mut volume.segments[at.index as usize];
-                if let Some(change) = segment.change.take() {
+                if let Some(mut change) = segment.change.take() {
+                    change.remove.retain(|id| !kept.contains(id));
                     segment.drop_replicas(&change.remove);
+                    segment.set_reason(&kept, Reason::GivenUp);
                 }
                 segment.step(None);
             }
@@ -237,8 +269,12 @@ impl FinishChange {
         if is_announced {
             move_events::ended(state, id, true);
         }
+        let is_needless = |state: &State, node| {
+            state.needed_count_on(node) == 0
+                && !(state.supports(Feature::LostBlocks) && state.outdated_on(node).next().is_some())
+        };
         for (node, name) in lost {
-            if state.needed_count_on(node) == 0 {
+            if is_needless(state, node) {
                 let text = match state.supports(Feature::MoreEvents) {
                     true => format!("all copies of storage node {name} are rebuilt; the node can be removed"),
                     false => {
@@ -249,7 +285,7 @@ impl FinishChange {
             }
         }
         for (node, name) in drained {
-            if state.needed_count_on(node) == 0 {
+            if is_needless(state, node) {
                 state.record("node_drained", &name, format!("storage node {name} is drained"));
             }
         }

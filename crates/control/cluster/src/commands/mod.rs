@@ -9,6 +9,7 @@ mod authorities;
 mod backups;
 mod changes;
 mod clones;
+mod comparisons;
 mod deletion;
 mod drills;
 mod encryption;
@@ -31,6 +32,7 @@ mod policies;
 mod promotion;
 mod publications;
 mod quotas;
+mod reached;
 mod record_member;
 mod remove_node;
 mod replicas;
@@ -52,6 +54,7 @@ pub use authorities::*;
 pub use backups::*;
 pub use changes::*;
 pub use clones::*;
+pub use comparisons::*;
 pub use deletion::*;
 pub use drills::*;
 pub use encryption::*;
@@ -73,6 +76,7 @@ pub use policies::*;
 pub use promotion::*;
 pub use publications::*;
 pub use quotas::*;
+pub use reached::*;
 pub use record_member::*;
 pub use remove_node::*;
 pub use replicas::*;
@@ -86,7 +90,7 @@ pub use standbys::*;
 pub use turns::*;
 pub use volumes::*;
 
-use crate::Format::{self, V4, V5, V6, V7};
+use crate::Format::{self, V4, V5, V6, V7, V8};
 use crate::backups::Task;
 use crate::codec::{Codec, CodecError};
 use crate::{Refusal, State, Volume};
@@ -285,6 +289,10 @@ commands! {
     FinishFill = FinishFill, V6;
     ForgetSource = ForgetSource, V6;
     FinishRollback = FinishRollback, V6;
+    RecordReached = RecordReached, V8;
+    FinishAndKeep = FinishAndKeep, V8;
+    BeginComparison = BeginComparisonOfData, V8;
+    EndComparison = EndComparison, V8;
 }
 
 /// The random id of a request. If it is proposed twice, it is carried out once.

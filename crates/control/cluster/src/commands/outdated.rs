@@ -9,7 +9,7 @@ use crate::segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment
 use crate::{Feature, Node, Refusal, State, Volume};
 use quoin_api::v1::amend_volume_command as stored;
 use quoin_types::limits::REPLICAS_MAX;
-use quoin_types::{Epoch, ReplicaId, SegmentId, VolumeId};
+use quoin_types::{Epoch, NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::BTreeSet;
 
 /// Outdated copies of a segment that vote again.
@@ -147,14 +147,18 @@ pub(super) fn check_not_last_resort(state: &State, node: &Node) -> Result<(), Re
 impl State {
     /// The volume of each outdated copy on a node whose segment has lost its majority. It may be all that is left.
     pub fn last_resorts_on(&self, node: &Node) -> impl Iterator<Item = &Volume> {
+        let needed = self.outdated_on(node.id).filter(|(_, segment, _)| !self.has_majority(segment));
+        needed.map(|(volume, ..)| volume)
+    }
+
+    /// The outdated copies on a node.
+    pub fn outdated_on(&self, node: NodeId) -> impl Iterator<Item = (&Volume, &Segment, &Replica)> {
         // An outdated copy has no vote, so the outlines rule out nearly all volumes without visiting their segments.
         let lacks_votes =
-            move |id| self.outline(&self.volumes[id]).learners.iter().any(|(_, on)| *on == node.id);
-        let parts = self.parts_on(node.id).filter(move |(id, _)| lacks_votes(*id));
-        let outdated = self.replicas_in(node.id, parts).filter(|(.., replica)| replica.is_outdated());
-        let needed =
-            outdated.filter(|(volume, id, ..)| !self.has_majority(&volume.segments[id.index as usize]));
-        needed.map(|(volume, ..)| volume)
+            move |id| self.outline(&self.volumes[id]).learners.iter().any(|(_, on)| *on == node);
+        let parts = self.parts_on(node).filter(move |(id, _)| lacks_votes(*id));
+        let outdated = self.replicas_in(node, parts).filter(|(.., replica)| replica.is_outdated());
+        outdated.map(|(volume, id, .., replica)| (volume, &volume.segments[id.index as usize], replica))
     }
 
     /// Whether a majority of a segment's voters [is there](State::is_there); of both halves, if it is joint.

@@ -78,6 +78,7 @@ impl Salvage {
             }
             for SalvageSegment { at, replica: chosen } in &self.segments {
                 continue_from(&mut volume.segments[at.index as usize], *chosen, &gone);
+                volume.reached.remove(&at.index);
             }
         });
         state.delete_snapshots(id, &self.lost_snapshots);

@@ -70,6 +70,7 @@ struct Outline {
     freeze: FreezeReport,
     is_filled: bool,
     trimmed: bool,
+    is_compared: bool,
     /// Whether a steward's replicas are all whole, so that it can be relieved. Writes would keep changing that.
     is_whole: bool,
     replicas: Vec<(Discriminant<VoterHealth>, bool)>,
@@ -96,6 +97,7 @@ impl Outline {
             freeze: report.freeze.clone(),
             is_filled,
             trimmed,
+            is_compared: report.comparison.as_ref().is_some_and(|it| it.segment.is_none()),
             is_whole: only_waits && report.replicas.iter().all(|one| one.whole),
             replicas,
         }
@@ -242,6 +244,7 @@ impl Control {
             knows_sources: true,
             knows_encryption: true,
             knows_turns: true,
+            knows_comparisons: true,
             seen: Some(self.heartbeats.seen),
             ..Default::default()
         }

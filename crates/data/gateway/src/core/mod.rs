@@ -36,7 +36,10 @@ pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
 pub(crate) use turns::Waiting;
 pub use turns::{LONG_WAIT_FOR_TURN, Published, Yielded};
 pub use view::{View, ViewedVolume};
-pub use volume::{Attachment, Encryption, FillReport, SourceKey, SourceSpec, VolumeSpec};
+pub use volume::{
+    Attachment, ComparisonOrder, ComparisonReport, Encryption, FillReport, Reached, SourceKey, SourceSpec,
+    VolumeSpec,
+};
 
 use exports::{Asker, Exports};
 use links::LinkTable;
@@ -401,6 +404,11 @@ impl Core {
                 self.busy = true;
                 self.with_segment(refused.replica, now, |segment, links| {
                     segment.on_refused(&refused, now, links);
+                });
+            }
+            Message::CompareReply(reply) => {
+                self.with_segment(reply.replica, now, |segment, links| {
+                    segment.on_compare_reply(reply, now, links);
                 });
             }
             Message::Damaged(damaged) => {

@@ -1,6 +1,6 @@
 //! Reports on volumes, for the cluster managers and `quoin status`.
 
-use super::{FillReport, FreezeReport, HeldBack, Pause, SizedSnapshot};
+use super::{ComparisonReport, FillReport, FreezeReport, HeldBack, Pause, Reached, SizedSnapshot};
 use quoin_replication::writer::{Statistics, VoterHealth};
 use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId, VolumeId};
 use std::collections::BTreeMap;
@@ -39,6 +39,10 @@ pub struct VolumeReport {
     pub fill: Option<FillReport>,
     /// Whether it is retained, and the trim of all its live data is durable on a majority.
     pub trimmed: bool,
+    /// C8: how far some segments have come, by their index.
+    pub reached: BTreeMap<u32, Reached>,
+    /// What the comparison of its copies has found, if one is wanted.
+    pub comparison: Option<ComparisonReport>,
     /// Its replicas.
     pub replicas: Vec<ReplicaStatus>,
     /// How many bytes of writes are kept in memory until they are durable on a majority, in all segments (rule W2).

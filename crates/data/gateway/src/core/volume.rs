@@ -2,6 +2,7 @@
 //! its clients.
 
 mod agenda;
+mod comparison;
 mod delayed;
 mod encryption;
 mod figures;
@@ -18,6 +19,7 @@ mod turn;
 mod withdraw;
 
 use agenda::Agenda;
+pub use comparison::{ComparisonOrder, ComparisonReport};
 use delayed::{Delayed, DelayedChange};
 use encryption::Keys;
 pub use encryption::{Encryption, SourceKey};
@@ -30,7 +32,7 @@ use retained::Trim;
 use source::Source;
 pub(super) use source::SourceOrder;
 pub use source::{FillReport, SourceSpec};
-pub use spec::{Attachment, VolumeSpec};
+pub use spec::{Attachment, Reached, VolumeSpec};
 
 use super::buffers::Buffers;
 use super::limits::Throttle;
@@ -93,6 +95,7 @@ pub(super) struct Volume {
     /// `None` unless it is encrypted.
     keys: Option<Box<Keys>>,
     trim: Trim,
+    comparison: Option<Box<ComparisonReport>>,
     stage: Stage,
     /// Whether the attachment is a turn on a shared volume.
     pub(super) is_turn: bool,
@@ -134,6 +137,7 @@ impl Volume {
             source_orders: Vec::new(),
             filled: None,
             trim: Trim::default(),
+            comparison: None,
             stage: Stage::Attaching,
             is_turn: false,
             exclusive: false,
@@ -167,6 +171,7 @@ impl Volume {
         !self.requests.open.is_empty()
             || self.snapshots.pauses.is_waiting()
             || self.is_filling()
+            || self.is_comparing()
             || !self.throttle.is_empty()
             || self.agenda.active.iter().any(|index| self.segments[*index].is_busy())
     }
@@ -286,6 +291,7 @@ impl Volume {
                 id: SegmentId { volume: self.spec.id, index: index as u32 },
                 generation,
                 voters,
+                reached: self.spec.reached.get(&(index as u32)).map(|it| it.point).unwrap_or_default(),
                 durability: self.spec.durability,
                 epoch: self.attachment.epoch,
                 instance: self.instance,
@@ -429,6 +435,7 @@ impl Volume {
             self.agenda.after_event(index, &self.segments[index]);
         }
         self.continue_trim(now, links);
+        self.continue_comparison(now);
         links.account(self.spec.id).in_flight.set(self.in_flight_bytes());
         self.meter.end_answer();
         if std::mem::take(&mut links.has_backlog) {

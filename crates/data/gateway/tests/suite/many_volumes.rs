@@ -69,6 +69,8 @@ impl Shard {
             source: None,
             trim: false,
             encryption: None,
+            reached: Default::default(),
+            comparison: None,
         };
         let epoch = Epoch(1);
         let attachment =

@@ -65,6 +65,8 @@ fn spec(has_snapshots: bool) -> VolumeSpec {
         durability: Durability::Flush,
         segments: (0..2).map(|segment| (Generation(1), voters(segment))).collect(),
         snapshots: Vec::from_iter(has_snapshots.then_some(BEFORE_GROWTH)),
+        reached: Default::default(),
+        comparison: None,
     }
 }
 

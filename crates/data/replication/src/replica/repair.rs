@@ -5,7 +5,8 @@
 //! `docs/internals/replication.md` has the full argument.
 
 use super::resync::{PullError, PulledExtent, data_matches};
-use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, Epoch, Seq, Version};
+use quoin_types::extent::ExtentInfo;
+use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, Epoch, Seq};
 use quoin_wire::{Fetch, FetchReply, FetchedExtent, Message, PullHeader, Repair};
 
 /// One repair, from the gateway's order to its end.
@@ -14,6 +15,8 @@ pub struct Repairer {
     order: Repair,
     /// The last epoch in the replica's history, which must be the peer's last epoch, too.
     last_epoch: Epoch,
+    /// The blocks that the replica lacks, one bit each.
+    lacking: u16,
     /// Blocks, one bit each, that live writes have brought since the peer was asked. They may be newer than its answer.
     live: u16,
     is_requested: bool,
@@ -27,16 +30,18 @@ pub enum Verdict {
     NotYet,
     /// Store this extent.
     Store(PulledExtent),
-    /// End it: live writes have replaced the whole extent, so no damage is left.
+    /// End it: live writes have replaced all damaged blocks.
     Overwritten,
     /// Distrust the peer: its extent cannot be what the replica had.
     Differs,
+    /// Ask another peer: this one lacks the same blocks.
+    Lacks,
 }
 
 impl Repairer {
-    /// Begins a repair.
-    pub fn new(order: Repair, last_epoch: Epoch) -> Self {
-        Self { order, last_epoch, live: 0, is_requested: false, fetched: None }
+    /// Begins the repair of the `lacking` blocks.
+    pub fn new(order: Repair, last_epoch: Epoch, lacking: u16) -> Self {
+        Self { order, last_epoch, lacking, live: 0, is_requested: false, fetched: None }
     }
 
     /// The gateway's order.
@@ -62,6 +67,7 @@ impl Repairer {
             },
             extent: self.order.extent,
             view: self.order.snapshot,
+            knows_loss: true,
         })
     }
 
@@ -82,6 +88,11 @@ impl Repairer {
         Ok(())
     }
 
+    /// The extent from a verdict is being stored. The peer is not asked again, and there is no further verdict.
+    pub fn taken(&mut self) {
+        (self.fetched, self.is_requested) = (None, true);
+    }
+
     /// Notes that a live write or zero was appended. It changes no snapshot.
     pub fn wrote_live(&mut self, offset: u64, length: u64) {
         if self.order.snapshot.is_some() {
@@ -93,35 +104,37 @@ impl Repairer {
         self.live |= (((1_u32 << end) - 1) & !((1_u32 << start) - 1)) as u16;
     }
 
-    /// Decides what to do. The replica is at `position`, and its own extent has version `own`, or `None` if the map
-    /// entry is damaged.
-    pub fn verdict(&self, position: Seq, own: Option<Version>) -> Verdict {
+    /// Decides what to do. The replica is at `position`, and `own` is its entry, unless that is damaged.
+    pub fn verdict(&self, position: Seq, own: Option<ExtentInfo>) -> Verdict {
         let Some(fetched) = &self.fetched else { return Verdict::NotYet };
-        if self.live == u16::MAX {
+        if self.lacking & !self.live == 0 {
             return Verdict::Overwritten;
+        }
+        if self.lacking & !self.live & !fetched.loss.blocks == 0 {
+            return Verdict::Lacks;
         }
         // R3: a takeover could undo a write beyond the replica's position on all replicas but this one.
         if fetched.version > position {
             return Verdict::NotYet;
         }
+        let own = own.filter(|own| own.known_version().is_some());
         let agrees = match own {
-            // Partial writes to an extent with a damaged entry are refused, so there can be none.
+            // A write would have given the extent a version.
             None => self.live == 0,
-            Some(own) if self.live == 0 => fetched.version == own,
-            Some(own) => fetched.version <= own,
+            Some(own) if own.contradictions(&fetched.info()) & !self.live != 0 => false,
+            Some(own) if self.live == 0 => fetched.version == own.version,
+            Some(own) => fetched.version <= own.version,
         };
         if !agrees {
             return Verdict::Differs;
         }
         quoin_types::mark!("repair.extent_stored");
-        Verdict::Store(PulledExtent {
-            extent: self.order.extent,
-            version: fetched.version,
-            keep_blocks: self.live,
-            checksums: fetched.checksums,
-            zero_mask: fetched.zero_mask,
-            data: fetched.data.clone(),
-        })
+        if fetched.loss.is_some() {
+            quoin_types::mark!("repair.from_a_damaged_peer");
+        }
+        // L3: what the peer has lost may be intact here.
+        let keep_blocks = self.live | own.map_or(0, |_| fetched.loss.blocks);
+        Verdict::Store(PulledExtent::new(self.order.extent, fetched.clone(), keep_blocks))
     }
 }
 
@@ -129,6 +142,7 @@ impl Repairer {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use quoin_types::extent::Loss;
     use quoin_types::{EXTENT_BYTES, ExtentIndex, NodeId, ReplicaId};
     use quoin_wire::{Refusal, Source};
 
@@ -138,8 +152,11 @@ mod tests {
     fn repairer(version: Option<u64>) -> Repairer {
         let source = Source { node: NodeId(2), address: String::new(), replica: ReplicaId(2) };
         let (replica, epoch, version) = (ReplicaId(1), Epoch(4), version.map(Seq));
-        let mut repairer =
-            Repairer::new(Repair { replica, epoch, extent: EXTENT, version, source, snapshot: None }, epoch);
+        let mut repairer = Repairer::new(
+            Repair { replica, epoch, extent: EXTENT, version, source, snapshot: None },
+            epoch,
+            u16::MAX,
+        );
         repairer.request(Seq(10));
         repairer
     }
@@ -150,9 +167,14 @@ mod tests {
             version: Seq(version),
             zero_mask: u16::MAX,
             checksums: [0; 16],
+            loss: Loss::NONE,
             data: Bytes::new(),
         };
         FetchReply { replica: ReplicaId(2), extent: EXTENT, result: Ok(fetched) }
+    }
+
+    fn own(version: u64) -> Option<ExtentInfo> {
+        answer(version).result.ok().map(|fetched| fetched.info())
     }
 
     fn kept(verdict: Verdict) -> u16 {
@@ -176,10 +198,10 @@ mod tests {
         assert_eq!(repair.verdict(Seq(10), None), Verdict::NotYet);
         let mut repair = repairer(Some(9));
         repair.on_fetch(answer(11)).unwrap();
-        assert_eq!(repair.verdict(Seq(10), Some(Seq(9))), Verdict::NotYet);
+        assert_eq!(repair.verdict(Seq(10), own(9)), Verdict::NotYet);
         // The write has arrived here, too: its blocks are kept, and the rest comes from the peer.
         repair.wrote_live(START + 4096, 8192);
-        assert_eq!(kept(repair.verdict(Seq(11), Some(Seq(11)))), 0b110);
+        assert_eq!(kept(repair.verdict(Seq(11), own(11))), 0b110);
     }
 
     #[test]
@@ -190,22 +212,47 @@ mod tests {
         repair.wrote_live(0, START);
         repair.wrote_live(START + EXTENT_BYTES, 4096);
         repair.on_fetch(answer(9)).unwrap();
-        assert_eq!(kept(repair.verdict(Seq(12), Some(Seq(12)))), 0b1000_0000_0000_0001);
+        assert_eq!(kept(repair.verdict(Seq(12), own(12))), 0b1000_0000_0000_0001);
         repair.wrote_live(START, EXTENT_BYTES);
-        assert_eq!(repair.verdict(Seq(13), Some(Seq(13))), Verdict::Overwritten);
+        assert_eq!(repair.verdict(Seq(13), own(13)), Verdict::Overwritten);
         repair.request(Seq(13));
         repair.on_fetch(answer(13)).unwrap();
-        assert_eq!(kept(repair.verdict(Seq(13), Some(Seq(13)))), 0);
+        assert_eq!(kept(repair.verdict(Seq(13), own(13))), 0);
     }
 
     #[test]
     fn r3_another_version_than_the_replica_s_own_is_not_stored() {
         let mut repair = repairer(Some(9));
         repair.on_fetch(answer(8)).unwrap();
-        assert_eq!(repair.verdict(Seq(10), Some(Seq(9))), Verdict::Differs);
+        assert_eq!(repair.verdict(Seq(10), own(9)), Verdict::Differs);
         let mut repair = repairer(None);
         repair.on_fetch(answer(8)).unwrap();
         assert_eq!(kept(repair.verdict(Seq(10), None)), 0);
+    }
+
+    #[test]
+    fn l3_a_damaged_peer_supplies_only_what_it_has() {
+        let verdict = |lacking, theirs_lost: u16| {
+            let mut repair = Repairer { lacking, ..repairer(Some(9)) };
+            let mut reply = answer(9);
+            reply.result = reply.result.map(|it| FetchedExtent {
+                zero_mask: !theirs_lost,
+                loss: Loss::of(theirs_lost),
+                ..it
+            });
+            repair.on_fetch(reply).unwrap();
+            repair.verdict(Seq(10), own(9))
+        };
+        assert_eq!(kept(verdict(0b011, 0b110)), 0b110);
+        assert_eq!(verdict(0b010, 0b110), Verdict::Lacks);
+    }
+
+    #[test]
+    fn r3_an_extent_with_other_checksums_is_not_stored() {
+        let mut repair = repairer(Some(9));
+        repair.on_fetch(answer(9)).unwrap();
+        let own = own(9).map(|own| ExtentInfo { zero_mask: !1, checksums: [7; 16], ..own });
+        assert_eq!(repair.verdict(Seq(10), own), Verdict::Differs);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::extent_set::ExtentSet;
 use super::rest::{Rest, Tally};
 use bytes::Bytes;
 use quoin_types::collections::HashMap;
+use quoin_types::extent::{ExtentInfo, Loss};
 use quoin_types::{
     BLOCK_BYTES, BLOCKS_PER_EXTENT, BlockIndex, EXTENT_BYTES, Epoch, ExtentIndex, Seq, SnapshotId, Version,
 };
@@ -40,14 +41,29 @@ pub struct PulledExtent {
     pub extent: ExtentIndex,
     /// Its version on the peer.
     pub version: Version,
-    /// Blocks to keep, one bit each, because they are newer than the peer's.
+    /// Blocks to keep, one bit each, because they are newer than the peer's, or the peer has lost them.
     pub keep_blocks: u16,
     /// The checksum of each block.
     pub checksums: [u32; 16],
     /// Blocks that read as zeros, one bit each.
     pub zero_mask: u16,
+    /// What the peer cannot supply.
+    pub loss: Loss,
     /// The data of the other blocks, in order.
     pub data: Bytes,
+}
+
+impl PulledExtent {
+    pub(super) fn new(extent: ExtentIndex, fetched: FetchedExtent, keep_blocks: u16) -> Self {
+        let FetchedExtent { version, zero_mask, checksums, loss, data, .. } = fetched;
+        Self { extent, version, keep_blocks, checksums, zero_mask, loss, data }
+    }
+
+    /// What the peer knows about it.
+    pub fn info(&self) -> ExtentInfo {
+        let Self { version, zero_mask, checksums, loss, .. } = *self;
+        ExtentInfo { version, zero_mask, checksums, loss }
+    }
 }
 
 /// Why a pull cannot continue.
@@ -97,6 +113,8 @@ pub struct Puller {
     /// The snapshot that this stage makes, or `None` if it brings the peer's present state.
     target: Option<SnapshotPoint>,
     since: Version,
+    /// The point at which the replica became mixed.
+    common: Version,
     /// The number of extents in the segment.
     extents: u32,
     /// Whether the peer has deleted the target. The stage ends when all fetches are answered.
@@ -115,6 +133,8 @@ pub struct Puller {
     again: Vec<ExtentIndex>,
     /// Extents that were not stored, for lack of room.
     without_room: Vec<ExtentIndex>,
+    /// Those that were not stored because the peer has damage in them. Another peer may have none.
+    with_damage: Vec<ExtentIndex>,
     /// The peer's position when it last listed its snapshots, and the highest that it has stated (rule S2).
     snapshots_at: Seq,
     highest_stated: Seq,
@@ -143,6 +163,7 @@ impl Puller {
             step: Step::AskSnapshots,
             target: None,
             since,
+            common: since,
             extents,
             target_is_gone: false,
             wanted: ExtentSet::default(),
@@ -153,6 +174,7 @@ impl Puller {
             in_flight: HashMap::default(),
             again: Vec::new(),
             without_room: Vec::new(),
+            with_damage: Vec::new(),
             snapshots_at: Seq::ZERO,
             highest_stated: Seq::ZERO,
             live: HashMap::default(),
@@ -187,7 +209,7 @@ impl Puller {
 
     /// The extents that are no longer in `wanted`, but not stored either.
     fn taken(&self) -> impl Iterator<Item = ExtentIndex> {
-        self.in_flight.keys().chain(&self.again).chain(&self.without_room).copied()
+        self.in_flight.keys().chain(&self.again).chain(&self.without_room).chain(&self.with_damage).copied()
     }
 
     /// Whether an extent of this version is pulled in place of the live stream: clients wrote it after the resync
@@ -228,7 +250,7 @@ impl Puller {
         }
         let extent = self.again.pop().or_else(|| self.next_wanted())?;
         self.in_flight.insert(extent, ());
-        Some(Message::Fetch(Fetch { header, extent, view }))
+        Some(Message::Fetch(Fetch { header, extent, view, knows_loss: true }))
     }
 
     /// Takes the list of the peer's snapshots. `own` are the replica's, which gets only those for which `is_wanted`
@@ -310,6 +332,7 @@ impl Puller {
             (self.step, self.target) = (Step::AskSnapshots, None);
             self.again.clear();
             self.without_room.clear();
+            self.with_damage.clear();
         }
     }
 
@@ -374,14 +397,31 @@ impl Puller {
         if self.written_live(reply.extent) != 0 {
             quoin_types::mark!("resync.live_blocks_kept");
         }
-        Ok(Some(PulledExtent {
-            extent: reply.extent,
-            version: fetched.version,
-            keep_blocks: self.written_live(reply.extent),
-            checksums: fetched.checksums,
-            zero_mask: fetched.zero_mask,
-            data: fetched.data,
-        }))
+        Ok(Some(PulledExtent::new(reply.extent, fetched, self.written_live(reply.extent))))
+    }
+
+    /// L2, L3: decides about an extent of which the peer has lost something. `own` is the replica's entry, unless that is
+    /// damaged.
+    ///
+    /// # Errors
+    /// Storing it would lose blocks, and the gateway has not allowed that. Call [`Puller::not_stored`].
+    pub fn weigh_loss(&self, pulled: &mut PulledExtent, own: Option<ExtentInfo>) -> Result<(), Refusal> {
+        // Seqs are given again after the common point, so equal versions above it prove nothing. Nor do equal checksums:
+        // all blocks that end with their own CRC-32 have the same one.
+        let is_same =
+            |own: &ExtentInfo| own.known_version().is_some_and(|own| own.max(pulled.version) <= self.common);
+        if let Some(own) = own.filter(is_same) {
+            quoin_types::mark!("resync.own_blocks_outlast_a_loss");
+            pulled.keep_blocks |= pulled.loss.blocks & !own.contradictions(&pulled.info());
+        }
+        if pulled.loss.blocks & !pulled.keep_blocks == 0 {
+            return Ok(());
+        }
+        if !self.order.accepts_loss {
+            return Err(Refusal::PeerDamaged);
+        }
+        quoin_types::mark!("resync.loss_recorded");
+        Ok(())
     }
 
     /// An extent that was fetched is in the journal.
@@ -391,19 +431,24 @@ impl Puller {
     }
 
     /// An extent that was fetched could not be stored. If it only had no room, those that need none are still pulled:
-    /// some may be trimmed on the peer, and free the space that this one needs.
+    /// some may be trimmed on the peer, and free the space that this one needs. If the peer has damage in it, all others are
+    /// pulled, so that the next peer has to supply only this one.
     ///
     /// # Errors
     /// Any other refusal, after which the pull cannot continue.
     pub fn not_stored(&mut self, extent: ExtentIndex, refusal: Refusal) -> Result<(), Refusal> {
-        if refusal == Refusal::NoSpace {
-            quoin_types::mark!("resync.out_of_room");
-            self.without_room.push(extent);
-            Ok(())
-        } else {
-            self.again.push(extent);
-            Err(refusal)
+        match refusal {
+            Refusal::NoSpace => {
+                quoin_types::mark!("resync.out_of_room");
+                self.without_room.push(extent);
+            }
+            Refusal::PeerDamaged => self.with_damage.push(extent),
+            _ => {
+                self.again.push(extent);
+                return Err(refusal);
+            }
         }
+        Ok(())
     }
 
     /// Once there was no room for an extent, leaves out others that need some.
@@ -424,6 +469,11 @@ impl Puller {
     /// checkpoint.
     pub fn is_out_of_room(&self) -> bool {
         !self.without_room.is_empty() && self.has_fetched_all()
+    }
+
+    /// Whether only extents are left in which the peer has damage.
+    pub fn is_held_up_by_damage(&self) -> bool {
+        !self.with_damage.is_empty() && self.has_fetched_all()
     }
 
     /// The remainder, if so much was pulled that it should be stored for the case of a restart.
@@ -499,7 +549,7 @@ impl Puller {
 
     /// Whether everything listed was pulled and stored.
     pub fn is_drained(&self) -> bool {
-        self.without_room.is_empty() && self.has_fetched_all()
+        self.without_room.is_empty() && self.with_damage.is_empty() && self.has_fetched_all()
     }
 
     /// Whether everything listed was fetched.
@@ -566,8 +616,9 @@ impl Puller {
 
 /// Whether a peer's extent contains the blocks that it should, and each matches its checksum.
 pub(super) fn data_matches(fetched: &FetchedExtent) -> bool {
-    let blocks = (0..BLOCKS_PER_EXTENT).filter(|block| fetched.zero_mask & (1 << block) == 0);
-    let bytes = u64::from(fetched.zero_mask.count_zeros()) * BLOCK_BYTES;
+    let absent = fetched.zero_mask | fetched.loss.blocks;
+    let blocks = (0..BLOCKS_PER_EXTENT).filter(|block| absent & (1 << block) == 0);
+    let bytes = u64::from(absent.count_zeros()) * BLOCK_BYTES;
     let mut data = fetched.data.chunks_exact(BLOCK_BYTES as usize).zip(blocks);
     fetched.data.len() as u64 == bytes
         && data.all(|(data, block)| quoin_wire::block_checksum(data) == fetched.checksums[block as usize])

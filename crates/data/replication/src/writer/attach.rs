@@ -36,6 +36,11 @@ impl Base {
     }
 }
 
+/// Whether a voter has promised the epoch, and can be brought into the authority's state. That also replaces its damage.
+fn has_answered(voter: &Voter) -> bool {
+    voter.role().votes() && voter.report().is_some() && !(voter.unfit && voter.disk_fault.is_some())
+}
+
 impl Segment {
     /// A voter has promised the epoch, or refused to.
     pub fn on_open_reply(&mut self, reply: OpenReply, now: Moment, links: &mut dyn Links) {
@@ -65,9 +70,11 @@ impl Segment {
         match self.phase {
             Phase::Opening { .. } => self.decide(now, links),
             // Learners wait until the epoch has started.
-            Phase::Recovering { .. } if self.voters[index].unfit || !self.voters[index].role().votes() => {}
+            Phase::Recovering { .. } if !has_answered(&self.voters[index]) => {}
             // Step 3: late answers count until step 5. A voter that has more than the authority is a better one.
-            Phase::Recovering { authority } if self.rank(index) > self.rank(authority) => {
+            Phase::Recovering { authority }
+                if !self.voters[index].unfit && self.rank(index) > self.rank(authority) =>
+            {
                 quoin_types::mark!("attach.late_answer_has_more");
                 self.authority_lost(authority, now, links);
             }
@@ -111,6 +118,7 @@ impl Segment {
         }
         quoin_types::mark!("attach.authority_chosen_again");
         self.phase = Phase::Opening { since: now, majority_since: None };
+        self.accepts_loss = false;
         for other in 0..self.voters.len() {
             // A voter that still has to answer is not asked again, so that no answer describes an earlier state.
             let voter = &self.voters[other];
@@ -138,6 +146,7 @@ impl Segment {
     /// A voter has become live.
     pub(super) fn went_live(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
         self.voters[index].lacked_room = 0;
+        self.voters[index].damaged_sources.clear();
         self.pump(index, now, links);
         self.run_if_started();
         for other in 0..self.voters.len() {
@@ -198,16 +207,31 @@ impl Segment {
     /// Step 3: chooses the authority once a majority has answered.
     fn decide(&mut self, now: Moment, links: &mut dyn Links) {
         let Phase::Opening { since, majority_since } = self.phase else { return };
-        let has_answered = |voter: &Voter| voter.role().votes() && voter.report().is_some() && !voter.unfit;
-        if !self.is_majority(has_answered) {
+        let may_lead = |voter: &Voter| has_answered(voter) && !voter.unfit;
+        let remembers =
+            |voter: &Voter| may_lead(voter) && voter.report().is_some_and(|report| !report.shaken);
+        let reached = self.config.reached;
+        let is_far_enough = |voter: &Voter| {
+            may_lead(voter) && voter.report().is_some_and(|report| Self::reported_end(report) >= reached)
+        };
+        // L2: those without damage have every durable write if they meet every majority.
+        let are_enough = joint::meets_majorities(&self.voters, Voter::role, may_lead)
+            && self.voters.iter().any(is_far_enough);
+        if !are_enough && self.passes_over_damage() && !self.put_up_with_damage(since, now) {
+            return;
+        }
+        // C8: a disk was set back. What the others lack may be on a voter that has yet to answer.
+        self.is_behind = self.is_majority(has_answered) && !self.voters.iter().any(is_far_enough);
+        if self.is_behind {
+            quoin_types::mark!("attach.all_answers_are_behind");
+        }
+        if self.is_behind || !self.is_majority(has_answered) {
             return;
         }
         let answered: Vec<usize> =
             (0..self.voters.len()).filter(|i| has_answered(&self.voters[*i])).collect();
         let majority_since = majority_since.unwrap_or(now);
         self.phase = Phase::Opening { since, majority_since: Some(majority_since) };
-        let remembers =
-            |voter: &Voter| has_answered(voter) && voter.report().is_some_and(|report| !report.shaken);
         let lossy = !joint::meets_majorities(&self.voters, Voter::role, remembers);
         // A2: accepted writes may be missing unless the unshaken answers meet every majority. More of them may come.
         let is_awaited = |voter: &Voter| voter.role().votes() && !voter.unfit && voter.report().is_none();
@@ -221,8 +245,8 @@ impl Segment {
         if lossy && !self.loss_recorded {
             return;
         }
-        let authority =
-            *answered.iter().max_by_key(|index| self.rank(**index)).expect("a majority has answered");
+        let fit = answered.iter().filter(|index| !self.voters[**index].unfit);
+        let authority = *fit.max_by_key(|index| self.rank(**index)).expect("a majority has answered");
         let is_equal = |voter: &Voter| has_answered(voter) && self.equal_reports(voter, authority);
         let more_may_come = self.voters.iter().any(|voter| matches!(voter.stage(), Stage::Opening))
             && now.since(majority_since) < self.config.timing.late_answers;
@@ -271,6 +295,7 @@ impl Segment {
             join_at: best.last.next(),
             source_mixed: best.mixed,
             source: self.voters[authority].source(),
+            accepts_loss: self.accepts_loss,
         };
         quoin_types::mark!("attach.pull_from_authority");
         self.order_resync(index, order, PullKind::Recovery, now, links);

@@ -55,6 +55,9 @@ impl Segment {
         links: &mut dyn Links,
     ) {
         let source_is_damaged = state == ResyncState::Failed(Refusal::PeerDamaged);
+        if source_is_damaged {
+            self.source_is_damaged(index, source, now);
+        }
         if let ResyncState::Failed(refusal) = state {
             self.note_obstacle(index, source, refusal);
         }
@@ -140,8 +143,8 @@ impl Segment {
         self.went_live(index, now, links);
     }
 
-    /// A voter could not take a write because the map entry of its extent is damaged, so the rest of the extent is
-    /// unknown. The voter lags, and a resync replaces the entry. It begins with a round, because the live stream would
+    /// A voter could not take a write because the map entry of its extent is damaged, and its disk cannot record a loss
+    /// yet. The voter lags, and a resync replaces the entry. It begins with a round, because the live stream would
     /// bring the same write, and at once, because sending the write again would meet the same damage.
     pub(super) fn pull_because_of_damage(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
         self.leave_stream(index, now, links);
@@ -215,6 +218,7 @@ impl Segment {
             join_at: self.log.next(),
             source_mixed: false,
             source: source.source(),
+            accepts_loss: self.has_tried_all_sources(index, now),
         };
         self.statistics.resyncs += 1;
         self.order_resync(index, order, kind, now, links);
@@ -223,14 +227,15 @@ impl Segment {
     /// The best live voter for another one to pull from.
     fn source_for(&self, index: usize) -> Option<&Voter> {
         // The voter may be unable to reach a node that the gateway reaches, and damage takes time to repair.
-        let failed = self.voters[index].failed_source;
+        let Voter { failed_source: failed, damaged_sources, .. } = &self.voters[index];
         let others =
             self.voters.iter().enumerate().filter(|(other, voter)| *other != index && voter.is_live());
         others.map(|(_, voter)| voter).max_by_key(|voter| {
             // S1: a source answers only when it has everything. Without room, it may never have.
             (
                 voter.disk_fault.is_none(),
-                Some(voter.config.replica) != failed,
+                !damaged_sources.contains(&voter.config.replica),
+                Some(voter.config.replica) != *failed,
                 voter.has_room(),
                 voter.accepted(),
             )
@@ -247,6 +252,7 @@ impl Segment {
     ) {
         let voter = &mut self.voters[index];
         voter.pull(Pull { source: order.source.replica, kind }, now);
+        voter.shares_through = order.common.seq;
         links.send(voter.config.node, Message::Resync(order));
     }
 

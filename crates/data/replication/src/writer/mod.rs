@@ -11,13 +11,16 @@
 mod attach;
 mod catch_up;
 mod choice;
+mod compare;
 mod configure;
+mod damage;
 mod habit;
 mod invariants;
 mod lateness;
 mod log;
 mod memory;
 mod progress;
+mod reached;
 mod read;
 mod room;
 mod snapshot;
@@ -26,6 +29,7 @@ mod stream;
 mod voter;
 mod write;
 
+pub use compare::{Comparison, Findings};
 pub use log::Operation;
 pub use progress::Obstacle;
 pub use status::{VoterHealth, VoterStatus};
@@ -34,6 +38,7 @@ pub use voter::VoterConfig;
 use crate::timing::Timing;
 use attach::Base;
 use bytes::Bytes;
+use compare::Sweep;
 use habit::FlushHabit;
 use log::Log;
 use quoin_types::block::BlockRun;
@@ -41,7 +46,7 @@ use quoin_types::collections::HashMap;
 use quoin_types::{
     Durability, Epoch, Generation, InstanceId, Moment, NodeId, ReplicaId, SegmentId, Seq, SnapshotId, joint,
 };
-use quoin_wire::{DiskFault, LeaseHolder, Message, NodeTimes, Open, Position, Refusal, Refused};
+use quoin_wire::{DiskFault, LeaseHolder, Message, NodeTimes, Open, Point, Position, Refusal, Refused};
 use read::{AwaitingRepair, PendingRead, WaitingRead};
 use room::InPlace;
 use std::collections::{BTreeSet, VecDeque};
@@ -200,6 +205,8 @@ pub struct SegmentConfig {
     pub generation: Generation,
     /// The members of its configuration, learners included; at most [`quoin_types::limits::MEMBERS_MAX`].
     pub voters: Vec<VoterConfig>,
+    /// C8: a write that the cluster managers know to have been durable on a majority.
+    pub reached: Point,
     /// When plain writes are acknowledged.
     pub durability: Durability,
     /// The epoch of the attachment.
@@ -288,6 +295,12 @@ pub struct Segment {
     lossy: bool,
     /// Whether the managers have recorded that it is lossy, or need not.
     loss_recorded: bool,
+    /// C8: whether a majority has answered, but none of them has come as far as the managers know.
+    is_behind: bool,
+    /// L2: whether the voters go on without the blocks that the authority cannot supply.
+    accepts_loss: bool,
+    /// The comparison of the replicas that is in progress or has ended last.
+    sweep: Option<Box<Sweep>>,
     statistics: Statistics,
 }
 
@@ -338,6 +351,10 @@ impl Segment {
             serve_from: now,
             lossy: false,
             loss_recorded,
+            is_behind: false,
+
+            accepts_loss: false,
+            sweep: None,
             statistics: Statistics::default(),
         }
     }
@@ -408,6 +425,7 @@ impl Segment {
             || !self.waiting_reads.is_empty()
             || self.committed < self.log.last()
             || self.log.is_copying()
+            || self.is_comparing()
             || !matches!(self.phase, Phase::Running)
             || self.voters.iter().any(Voter::is_catching_up)
     }
@@ -429,7 +447,7 @@ impl Segment {
 
     /// The status of its voters.
     pub fn status(&self) -> Vec<VoterStatus> {
-        self.voters.iter().map(|voter| voter.status(self.committed)).collect()
+        self.voters.iter().map(|voter| voter.status(self.committed, self.config.reached)).collect()
     }
 
     /// The size of the writes kept in memory, in bytes (rule W2).
@@ -583,6 +601,7 @@ impl Segment {
         self.tick_attach(now, links);
         self.tick_voters(now, links);
         self.tick_reads(now, links);
+        self.continue_comparison(now, links);
         self.log.continue_copying();
         self.start_waiting(now, links);
     }

@@ -3,15 +3,12 @@
 
 use super::stream::Stream;
 use super::{Completion, Failure, Links, Request, Segment, TimedAnswer, Token, Voter};
-use quoin_types::{BLOCK_BYTES, Epoch, Moment, ReplicaId, Seq, SnapshotId};
+use quoin_types::{BLOCK_BYTES, Epoch, Moment, ReplicaId, Seq, SnapshotId, Version};
 use quoin_wire::{
-    BlockStatus, BlockStatusReply, Changes, ChangesReply, Damaged, Message, Read, ReadReply, ReadResult,
-    Refusal, Repair, Since, Subject,
+    BlockStatus, BlockStatusReply, Changes, ChangesReply, Message, Read, ReadReply, ReadResult, Refusal,
+    Since, Subject,
 };
 use std::time::Duration;
-
-/// How long a read that finds every copy damaged waits for a repair, in units of [`super::Timing::unanswered_max`].
-const REPAIR_WAIT_MAX: u32 = 5;
 
 /// A read that no voter is being asked for.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +21,8 @@ pub(super) struct WaitingRead {
     covers: Seq,
     /// When it first found every copy damaged.
     damaged_since: Option<Moment>,
+    /// The version of the damaged extent that it met last, if that is known.
+    damaged_version: Option<Version>,
 }
 
 /// What to read.
@@ -79,7 +78,7 @@ impl WaitingRead {
     }
 
     fn new(token: Token, offset: u64, length: u64, kind: ReadKind) -> Self {
-        Self { token, offset, length, kind, covers: Seq::ZERO, damaged_since: None }
+        Self { token, offset, length, kind, covers: Seq::ZERO, damaged_since: None, damaged_version: None }
     }
 
     /// The read that a request asks for, unless it must wait for changes that were submitted before it.
@@ -221,7 +220,12 @@ impl Segment {
                 return;
             }
             ReadResult::Refused(_) => Outcome::Refused,
-            ReadResult::Mismatch { .. } => Outcome::Damaged,
+            ReadResult::Mismatch { version, .. } => {
+                self.reads
+                    .entry(reply.id)
+                    .and_modify(|it| it.read.damaged_version = version.or(it.read.damaged_version));
+                Outcome::Damaged
+            }
         };
         // The node asks for the repair itself, as after a scrub: see `on_damaged`.
         self.statistics.damaged_reads += u64::from(matches!(reply.result, ReadResult::Mismatch { .. }));
@@ -386,7 +390,7 @@ impl Segment {
             return;
         }
         let since = *read.damaged_since.get_or_insert(now);
-        if self.may_be_repaired(since, now) {
+        if self.may_be_repaired(read.damaged_version, since, now) {
             let again_at = now + self.config.timing.retry;
             self.awaiting_repair.push(AwaitingRepair { read, again_at });
         } else {
@@ -395,14 +399,6 @@ impl Segment {
             let failure = if everywhere { Failure::Damaged } else { Failure::DamagedInReach };
             self.completions.push(Completion::Failed(read.token, failure));
         }
-    }
-
-    /// Whether a read that found every copy damaged may find a good one later. Voters with damage in different extents
-    /// repair each other, and a voter that is catching up may have a good copy.
-    fn may_be_repaired(&self, since: Moment, now: Moment) -> bool {
-        let patience = self.config.timing.unanswered_max * REPAIR_WAIT_MAX;
-        self.voters.len() > 1
-            && (now.since(since) < patience || self.voters.iter().any(Voter::is_catching_up))
     }
 
     fn retry_after_damage(&mut self, now: Moment, links: &mut dyn Links) {
@@ -447,30 +443,5 @@ impl Segment {
         }
         self.reads.entry(id).and_modify(|read| read.attempts.push(attempt));
         true
-    }
-
-    /// R3: a voter has found a damaged extent. Tells it to fetch the extent from the live voter with the most data
-    /// among those not tried yet. Without one it gets no answer, and asks again.
-    pub fn on_damaged(&mut self, damaged: &Damaged, links: &mut dyn Links) {
-        let Some(index) = self.voter(damaged.replica).filter(|_| damaged.epoch == self.config.epoch) else {
-            return;
-        };
-        let others = self.voters.iter().enumerate().filter(|(other, voter)| {
-            *other != index && voter.is_live() && !damaged.tried.contains(&voter.config.replica)
-        });
-        let Some((_, source)) =
-            others.max_by_key(|(_, voter)| (voter.disk_fault.is_none(), voter.accepted()))
-        else {
-            return;
-        };
-        let order = Repair {
-            replica: damaged.replica,
-            epoch: self.config.epoch,
-            extent: damaged.extent,
-            version: damaged.version,
-            source: source.source(),
-            snapshot: damaged.snapshot,
-        };
-        links.send(self.voters[index].config.node, Message::Repair(order));
     }
 }

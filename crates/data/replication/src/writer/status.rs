@@ -3,8 +3,9 @@
 use super::progress::Obstacle;
 use super::stream::Stream;
 use super::voter::{Stage, Voter};
+use crate::history::end_point;
 use quoin_types::{ReplicaId, Seq};
-use quoin_wire::DiskFault;
+use quoin_wire::{DiskFault, Point};
 
 /// The status of a voter, for reports.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,12 +47,12 @@ pub enum VoterHealth {
 }
 
 impl Voter {
-    pub(crate) fn status(&self, committed: Seq) -> VoterStatus {
+    pub(crate) fn status(&self, committed: Seq, reached: Point) -> VoterStatus {
         VoterStatus {
             replica: self.config.replica,
             name: self.config.name.clone(),
             health: self.health(),
-            whole: self.is_whole(committed) && self.disk_fault.is_none(),
+            whole: self.is_whole(committed, reached) && self.disk_fault.is_none(),
             shaken: self.shaken_until.is_some(),
         }
     }
@@ -77,10 +78,12 @@ impl Voter {
 
     /// C3: whether it is known to be complete, unmixed and unshaken. While it is live, everything committed must also
     /// be durable on it, so that this stays true if it loses power before anybody acts on it.
-    fn is_whole(&self, committed: Seq) -> bool {
+    fn is_whole(&self, committed: Seq, reached: Point) -> bool {
         match self.stage() {
             Stage::Live(_) => self.shaken_until.is_none() && self.durable() >= committed,
-            Stage::Opened(report) => !report.mixed && !report.shaken,
+            Stage::Opened(report) => {
+                !report.mixed && !report.shaken && end_point(&report.history, report.last) >= reached
+            }
             _ => false,
         }
     }

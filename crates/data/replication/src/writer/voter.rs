@@ -109,9 +109,14 @@ pub(crate) struct Voter {
     pub(crate) in_base_state: bool,
     /// A6: as in its last report.
     pub(crate) version_bound: Option<Version>,
-    /// As the authority of this attach, it could not deliver what the others lack because of its disk. So it counts as
-    /// not having answered: a majority of the others has everything acknowledged (rule A2).
+    /// As the authority of this attach, it could not deliver what the others lack because of its disk. So another
+    /// one is chosen, if the others are enough (rule L2).
     pub(crate) unfit: bool,
+    /// L2: the replicas that could not supply what it lacks because of damage, and when the first of them failed.
+    pub(crate) damaged_sources: Vec<ReplicaId>,
+    pub(crate) damage_since: Moment,
+    /// While it catches up: extents up to this version are the same as on the others.
+    pub(crate) shares_through: Seq,
     pub(crate) catch_up: CatchUp,
     /// The last replica that failed as its source.
     pub(crate) failed_source: Option<ReplicaId>,
@@ -143,6 +148,9 @@ impl Voter {
             in_base_state: false,
             version_bound: None,
             unfit: false,
+            damaged_sources: Vec::new(),
+            damage_since: Moment::ZERO,
+            shares_through: Seq::ZERO,
             catch_up: CatchUp::ResendOrJoin,
             failed_source: None,
             disk_fault: None,
@@ -177,6 +185,11 @@ impl Voter {
 
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self.stage, Stage::Failed(_))
+    }
+
+    /// Whether its node understands [`quoin_wire::Compare`], which came with the bounds of versions.
+    pub(crate) fn knows_comparisons(&self) -> bool {
+        self.version_bound.is_some()
     }
 
     /// Whether it has answered `Open` in the present session.

@@ -217,6 +217,9 @@ impl Segment {
             links.spend(node, touched);
             links.send(node, operation.message(replica, self.config.epoch, seq));
             stream.sent_write(now, seq, operation.memory_bytes());
+            if let Some(sweep) = &mut self.sweep {
+                sweep.was_sent(node, replica, seq, links);
+            }
         }
         if stream.sent() < self.log.last() {
             links.note_backlog();

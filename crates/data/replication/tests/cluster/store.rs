@@ -141,6 +141,7 @@ impl Content {
             zero_mask: 0,
             checksums: [0; 16],
             data: Bytes::new(),
+            loss: Default::default(),
         };
         let mut data = Vec::new();
         for block in 0..BLOCKS_PER_EXTENT {

@@ -335,7 +335,14 @@ impl Node {
         let values = self.store.live.blocks.iter().map(|value| u32::from(*value));
         checksums.iter_mut().zip(values).for_each(|(place, value)| *place = value);
         let version = self.store.live.version;
-        FetchedExtent { position, version, zero_mask: u16::MAX, checksums, data: Bytes::new() }
+        FetchedExtent {
+            position,
+            version,
+            zero_mask: u16::MAX,
+            checksums,
+            data: Bytes::new(),
+            loss: Default::default(),
+        }
     }
 
     /// The peer's answer arrives.

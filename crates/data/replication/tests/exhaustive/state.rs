@@ -288,6 +288,7 @@ pub(crate) fn gateway_config(bounds: &Bounds, gateway: usize) -> SegmentConfig {
         retained_bytes_max: bounds.retained_bytes_max,
         stripe_bytes: quoin_types::BLOCK_BYTES,
         timing: bounds.timing(),
+        reached: Default::default(),
     }
 }
 

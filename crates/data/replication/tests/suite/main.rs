@@ -4,6 +4,7 @@ mod any_message;
 mod choice;
 mod configuration;
 mod flushes;
+mod losses;
 mod reader;
 mod reports;
 mod room;

@@ -532,8 +532,14 @@ fn begin(puller: &mut Puller, position: Seq) -> Version {
 /// A peer's answer: the extent is all zeros, with the peer's present position as its version.
 fn trimmed(extent: u32, position: u64) -> FetchReply {
     let (position, data) = (Seq(position), Bytes::new());
-    let fetched =
-        FetchedExtent { position, version: position, zero_mask: u16::MAX, checksums: [0; 16], data };
+    let fetched = FetchedExtent {
+        position,
+        version: position,
+        zero_mask: u16::MAX,
+        checksums: [0; 16],
+        data,
+        loss: Default::default(),
+    };
     FetchReply { replica: ReplicaId(1), extent: ExtentIndex(extent), result: Ok(fetched) }
 }
 

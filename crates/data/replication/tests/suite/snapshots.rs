@@ -230,7 +230,14 @@ fn listed(puller: &mut Puller, position: u64, extents: &[u32]) -> (Option<u64>, 
 fn fetched(puller: &mut Puller, position: u64, version: u64) -> (u32, Option<u64>) {
     let Some(Message::Fetch(fetch)) = puller.next_request(1) else { panic!("an extent is asked for") };
     let (position, version, data) = (Seq(position), Seq(version), Bytes::new());
-    let fetched = FetchedExtent { position, version, zero_mask: u16::MAX, checksums: [0; 16], data };
+    let fetched = FetchedExtent {
+        position,
+        version,
+        zero_mask: u16::MAX,
+        checksums: [0; 16],
+        data,
+        loss: Default::default(),
+    };
     let reply = FetchReply { replica: ReplicaId(1), extent: fetch.extent, result: Ok(fetched) };
     assert!(puller.on_fetch(reply).unwrap().is_some());
     (fetch.extent.0, fetch.view.map(|id| id.0))

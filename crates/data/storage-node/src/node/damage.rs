@@ -9,6 +9,7 @@ use super::snapshots::view;
 use super::{Fatal, Node, ReadJob};
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, View};
 use quoin_types::collections::HashMap;
+use quoin_types::extent::ExtentInfo;
 use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SnapshotId, Version};
 use quoin_wire::{Damaged, Message, Repair};
 use std::collections::BTreeMap;
@@ -41,6 +42,10 @@ impl Site {
         Self { replica, snapshot: None, extent }
     }
 
+    fn in_view(replica: ReplicaId, view: View, extent: ExtentIndex) -> Self {
+        Self { replica, snapshot: if let View::Snapshot(id) = view { Some(id) } else { None }, extent }
+    }
+
     pub(super) fn of(order: &Repair) -> Self {
         Self { replica: order.replica, snapshot: order.snapshot, extent: order.extent }
     }
@@ -58,6 +63,8 @@ impl Display for Site {
 struct Item {
     /// `None` if it is unknown, because the map entry is damaged.
     version: Option<Version>,
+    /// The blocks that it lacked when it was last inspected, one bit each.
+    blocks: u16,
     /// Whether this information is up to date. If not, the extent is inspected before it is reported.
     is_fresh: bool,
     /// Whether it is certainly damaged, and not only suspected.
@@ -81,6 +88,8 @@ pub(super) struct Damages {
     steps: HashMap<ReplicaId, (Site, Step)>,
     /// Whether something may be done about one of them now.
     due: bool,
+    /// The time of the last tick.
+    ticked: Moment,
 }
 
 impl Damages {
@@ -92,6 +101,28 @@ impl Damages {
     /// Those extents.
     pub(super) fn certain(&self) -> impl Iterator<Item = Site> {
         self.items.iter().filter(|(_, item)| item.is_certain).map(|(site, _)| *site)
+    }
+
+    /// The extents whose damaged blocks are known, with those.
+    pub(super) fn lacking(&self) -> impl Iterator<Item = (Site, u16)> {
+        self.items.iter().filter(|(_, item)| item.blocks != 0).map(|(site, item)| (*site, item.blocks))
+    }
+
+    /// The blocks that a listed extent lacks.
+    pub(super) fn blocks_of(&self, site: Site) -> Option<u16> {
+        self.items.get(&site).map(|item| item.blocks)
+    }
+
+    /// A write or trim may have healed some extents.
+    pub(super) fn written(&mut self, replica: ReplicaId, offset: u64, length: u64) {
+        if self.items.is_empty() || length == 0 {
+            return;
+        }
+        let site = |byte: u64| Site::live(replica, ExtentIndex((byte / EXTENT_BYTES) as u32));
+        for (_, item) in self.items.range_mut(site(offset)..=site(offset + length - 1)) {
+            item.is_fresh = false;
+            self.due = true;
+        }
     }
 
     /// Whether something may be done now.
@@ -158,7 +189,6 @@ impl Damages {
             if let Some(item) = self.items.get_mut(&site) {
                 // If no peer was named at all, the attachment may just have begun, and a steward does not stay long.
                 item.retry_at = now + if item.tried.is_empty() { ANSWER_MAX } else { ASK_AGAIN };
-                item.is_fresh = false;
                 item.tried.clear();
             }
         }
@@ -172,16 +202,26 @@ impl Damages {
         ids
     }
 
-    fn next_of(&self, replica: ReplicaId, now: Moment) -> Option<(Site, &Item)> {
-        self.items_of(replica).find(|(_, item)| item.retry_at <= now).map(|(site, item)| (*site, item))
+    /// The extent to inspect or to report next. Inspections need no gateway.
+    fn next_of(&self, replica: ReplicaId, now: Moment, may_report: bool) -> Option<(Site, &Item)> {
+        // One that nobody can supply must not keep the others waiting.
+        let due =
+            self.items_of(replica).filter(|(_, item)| !item.is_fresh || (may_report && item.retry_at <= now));
+        due.min_by_key(|(_, item)| item.retry_at).map(|(site, item)| (*site, item))
     }
 }
 
 impl Node {
-    /// Lists a damaged extent, and logs it once.
+    /// Lists a damaged extent, and logs it once. It is inspected, and another repair is tried soon, since somebody may wait.
     pub(super) fn found_damage(&mut self, site: Site, version: Option<Version>, what: impl Display) {
+        let now = self.damages.ticked;
         let Some(item) = self.listed(site) else { return };
-        (item.version, item.is_fresh) = (version, true);
+        (item.is_fresh, item.retry_at) = (false, item.retry_at.min(now));
+        self.count_as_certain(site, version, what);
+    }
+
+    fn count_as_certain(&mut self, site: Site, version: Option<Version>, what: impl Display) {
+        let Some(item) = self.listed(site) else { return };
         if std::mem::replace(&mut item.is_certain, true) {
             return;
         }
@@ -191,14 +231,32 @@ impl Node {
         tracing::error!(volume = %segment.volume, segment = segment.index, offset, ?version, "{what}");
     }
 
-    /// Lists an extent whose data or map entry a reader has found damaged. It counts as certain at once: inspections
-    /// wait for an attachment, and a detached volume gets one only for certain damage.
+    /// Lists an extent whose data or map entry a reader has found damaged. It counts as certain at once, because
+    /// a detached volume gets a steward only for certain damage.
     pub(super) fn met_damage(&mut self, site: Site) {
         self.counters.damaged += 1;
+        self.list_damage(site);
+    }
+
+    /// The same for a peer. Two replicas that lack the same block must not keep each other asking.
+    pub(super) fn peer_met_damage(&mut self, site: Site) {
+        self.counters.damaged += 1;
+        if !self.damages.contains(self.newest_sharing(site)) {
+            self.list_damage(site);
+        }
+    }
+
+    /// Lists the extents for which the engine has just recorded a loss.
+    pub(super) fn list_recorded_losses(&mut self) {
+        for (replica, view, extent) in self.engine.take_losses() {
+            self.list_damage(Site::in_view(replica, view, extent));
+        }
+    }
+
+    /// Lists an extent that is certainly damaged.
+    pub(super) fn list_damage(&mut self, site: Site) {
         let Ok(version) = self.own_version(site) else { return };
-        // If a snapshot shares the extent with the present state, the repair of that fixes both.
-        let live = Site::live(site.replica, site.extent);
-        let site = if self.own_version(live) == Ok(version) { live } else { site };
+        let site = self.newest_sharing(site);
         let part = if version.is_some() { "a block in" } else { "the map entry of" };
         self.found_damage(site, version, format!("{part} {site} is damaged"));
     }
@@ -228,18 +286,39 @@ impl Node {
         }
     }
 
+    /// The newest view with the same entry. Its repair fixes all of them.
+    fn newest_sharing(&self, site: Site) -> Site {
+        let views = self.engine.sharing(site.replica, view(site.snapshot), site.extent).unwrap_or_default();
+        views.last().map_or(site, |newest| Site::in_view(site.replica, *newest, site.extent))
+    }
+
+    /// Lists the next older entry of the extent, which may have lent it the damaged blocks (rule E6).
+    fn suspect_lender(&mut self, site: Site) {
+        let views = self.engine.sharing(site.replica, view(site.snapshot), site.extent).unwrap_or_default();
+        let Some(oldest) = views.first() else { return };
+        let ids = self.snapshots_of(site.replica).into_iter().map(|snapshot| snapshot.id);
+        let older = ids.filter(|id| *oldest == View::Live || View::Snapshot(*id) < *oldest).max();
+        if let Some(older) =
+            older.map(|id| Site { snapshot: Some(id), ..site }).filter(|it| !self.damages.contains(*it))
+        {
+            self.suspect(older);
+        }
+    }
+
     fn listed(&mut self, site: Site) -> Option<&mut Item> {
         let damages = &mut self.damages;
         if damages.items.len() >= LISTED_MAX && !damages.contains(site) {
             return None;
         }
         damages.due = true;
+        let retry_at = damages.ticked;
         let item = || Item {
             version: None,
+            blocks: 0,
             is_fresh: false,
             is_certain: false,
             tried: Vec::new(),
-            retry_at: Moment::ZERO,
+            retry_at,
         };
         Some(damages.items.entry(site).or_insert_with(item))
     }
@@ -273,33 +352,39 @@ impl Node {
         damaged.first().copied()
     }
 
-    /// The version of an extent on this disk, or `None` if its map entry is damaged.
+    /// The entry of an extent on this disk, or `None` if it is damaged.
+    pub(super) fn own_info(&self, site: Site) -> Result<Option<ExtentInfo>, UnknownExtent> {
+        self.engine.extent_info(site.replica, view(site.snapshot), site.extent).map_err(|_| UnknownExtent)
+    }
+
+    /// Its version, or `None` if that is unknown.
     pub(super) fn own_version(&self, site: Site) -> Result<Option<Version>, UnknownExtent> {
-        let Site { replica, snapshot, extent } = site;
-        let changed = self.engine.changed_since(replica, view(snapshot), Version::ZERO, extent, 1);
-        match changed.map_err(|_| UnknownExtent)?.first() {
-            Some((found, DAMAGED)) if *found == extent => Ok(None),
-            Some((found, version)) if *found == extent => Ok(Some(*version)),
-            _ => Ok(Some(Version::ZERO)),
-        }
+        Ok(self.own_info(site)?.and_then(|info| info.known_version()))
     }
 
     /// Takes the next step for each replica's damage: inspects an extent, or reports it to the gateway.
     pub(super) fn tick_damage(&mut self, now: Moment) -> Result<(), Fatal> {
+        self.damages.ticked = now;
         self.damages.expire_reports(now);
         self.damages.due = false;
         for id in self.damages.idle_replicas() {
             // A resync also replaces what is listed, and an incomplete replica must not be repaired (rule S2).
-            let Some(replica) = self.replicas.get(&id).filter(|replica| replica.counts()) else { continue };
-            let session = replica.session().filter(|session| self.sessions.contains_key(session));
-            let (Some(session), false) = (session, self.pulls.is_pulling(id)) else { continue };
+            let Some(replica) = self.replicas.get(&id).filter(|replica| replica.meta().mixed.is_none())
+            else {
+                continue;
+            };
+            let session =
+                replica.session().filter(|session| replica.counts() && self.sessions.contains_key(session));
             let epoch = replica.meta().promise.epoch;
-            let Some((site, item)) = self.damages.next_of(id, now) else { continue };
+            let next =
+                self.damages.next_of(id, now, session.is_some()).filter(|_| !self.pulls.is_pulling(id));
+            let Some((site, item)) = next else { continue };
             if !item.is_fresh {
                 self.damages.steps.insert(id, (site, Step::Inspecting));
                 self.inspect(site)?;
                 continue;
             }
+            let Some(session) = session else { continue };
             let (Site { snapshot, extent, .. }, version, tried) = (site, item.version, item.tried.clone());
             self.damages.steps.insert(id, (site, Step::Reported(now)));
             let damaged = Damaged { replica: id, epoch, extent, version, tried, snapshot };
@@ -334,15 +419,19 @@ impl Node {
                     self.pass_on_damage(site);
                 }
             }
-            Ok(ExtentOutcome::Mismatch { block, .. }) => {
-                self.confirm(site, |site| format!("block {block} in {site} is damaged"));
+            Ok(ExtentOutcome::Damaged { rest, has_bad_sector }) => {
+                if has_bad_sector {
+                    self.disk_watch.read_failed();
+                }
+                let block = site.extent.first_block().0 + rest.loss.blocks.trailing_zeros();
+                self.confirm(site, rest.loss.blocks, |site| format!("block {block} in {site} is damaged"));
             }
             Err(Error::Corrupt { .. }) => {
-                self.confirm(site, |site| format!("the map entry of {site} is damaged"));
+                self.confirm(site, u16::MAX, |site| format!("the map entry of {site} is damaged"));
             }
             Err(Error::Io { .. }) => {
                 self.disk_watch.read_failed();
-                self.confirm(site, |site| format!("{site} cannot be read"));
+                self.confirm(site, u16::MAX, |site| format!("{site} cannot be read"));
             }
             Err(Error::UnknownReplica(_) | Error::UnknownSnapshot { .. } | Error::OutOfRange { .. }) => {
                 self.damages.mark_whole(site);
@@ -353,17 +442,21 @@ impl Node {
         Ok(())
     }
 
-    /// Lists an extent that an inspection has found damaged.
-    fn confirm(&mut self, site: Site, what: impl Fn(Site) -> String) {
-        let live = Site::live(site.replica, site.extent);
-        match self.own_version(site) {
-            // The snapshot shares the extent with the present state, whose repair fixes both.
-            Ok(Some(version)) if site != live && self.own_version(live) == Ok(Some(version)) => {
-                self.damages.mark_whole(site);
-                self.suspect(live);
-            }
-            Ok(version) => self.found_damage(site, version, what(site)),
-            Err(UnknownExtent) => _ = self.damages.mark_whole(site),
+    /// Lists an extent in which an inspection has found these blocks damaged.
+    fn confirm(&mut self, site: Site, blocks: u16, what: impl Fn(Site) -> String) {
+        let newest = self.newest_sharing(site);
+        if newest != site {
+            self.damages.mark_whole(site);
+        }
+        let Ok(version) = self.own_version(newest) else {
+            self.damages.mark_whole(newest);
+            return;
+        };
+        self.count_as_certain(newest, version, what(newest));
+        let Some(item) = self.listed(newest) else { return };
+        (item.version, item.is_fresh) = (version, true);
+        if std::mem::replace(&mut item.blocks, blocks) == 0 {
+            self.suspect_lender(newest);
         }
     }
 }

@@ -122,7 +122,7 @@ impl DiskWatch {
         (self.is_suspect, self.readable_steps) = (true, 0);
     }
 
-    /// A step of the scrub has asked the device for data, and got all of it or not.
+    /// A step of the scrub has asked the device for data, and got most of it or not.
     pub(super) fn scrubbed(&mut self, is_readable: bool) {
         if is_readable {
             (self.readable_steps, self.unreadable_steps) = (self.readable_steps.saturating_add(1), 0);

@@ -64,6 +64,8 @@ impl Node {
                 }
                 Ok(())
             }
+            Message::Compare(asked) => self.on_compare(session, &asked),
+            Message::Distrust(order) => self.on_distrust(session, &order),
             Message::Resync(order) => self.on_resync(session, order, now),
             Message::Repair(order) => {
                 self.on_repair(session, order, now);
@@ -235,6 +237,7 @@ impl Node {
             replica.appended(seq);
         }
         self.appended.entry(id).or_insert(self.stopwatch);
+        self.damages.written(id, offset, length);
         self.took_live(id, offset, length)
     }
 

@@ -60,6 +60,8 @@ fn need(message: &Message) -> Need {
         Message::Release(release) => Attachment(release.replica, release.holder.epoch),
         Message::Resync(order) => Attachment(order.replica, order.epoch),
         Message::Repair(order) => Attachment(order.replica, order.epoch),
+        Message::Compare(asked) => Attachment(asked.replica, asked.epoch),
+        Message::Distrust(order) => Attachment(order.replica, order.epoch),
         Message::BlockStatus(status) => Attachment(status.replica, status.epoch),
         Message::Read(read) => Need::Data(read.replica, read.epoch),
         Message::ListSnapshots(header) => Attachment(header.replica, header.epoch),
@@ -88,6 +90,7 @@ fn need(message: &Message) -> Need {
         | Message::FetchReply(_)
         | Message::BlockStatusReply(_)
         | Message::ReadSnapshotReply(_)
+        | Message::CompareReply(_)
         | Message::ChangesReply(_) => Need::Nothing,
     }
 }

@@ -195,7 +195,7 @@ impl HeldMessages {
                 Some(_) => {}
                 None if matches!(
                     waiting.message,
-                    Message::Read(_) | Message::BlockStatus(_) | Message::Changes(_)
+                    Message::Read(_) | Message::BlockStatus(_) | Message::Changes(_) | Message::Compare(_)
                 ) => {}
                 None => return None,
             }
@@ -227,6 +227,8 @@ fn ordered(message: &Message) -> Option<ReplicaId> {
         Message::Release(release) => Some(release.replica),
         Message::Resync(order) => Some(order.replica),
         Message::Repair(order) => Some(order.replica),
+        Message::Compare(asked) => Some(asked.replica),
+        Message::Distrust(order) => Some(order.replica),
         _ => None,
     }
 }
@@ -322,7 +324,9 @@ impl Node {
     pub fn on_peer_message(&mut self, id: PullId, message: Message, now: Moment) -> Result<(), Fatal> {
         let stream = Stream::Pull(id);
         let place = match (&message, self.pulls.resyncs(id)) {
-            (Message::FetchReply(FetchReply { extent, result: Ok(fetched), .. }), Some((replica, _))) => {
+            (Message::FetchReply(FetchReply { extent, result: Ok(fetched), .. }), Some((replica, _)))
+                if !fetched.loss.is_some() =>
+            {
                 let placed = self.engine.place_extent(
                     replica,
                     *extent,

@@ -10,6 +10,7 @@ mod blocks;
 mod budget;
 mod bypass;
 mod changes;
+mod compare;
 mod credit;
 mod damage;
 mod disk_watch;
@@ -18,6 +19,7 @@ mod gateway;
 mod grants;
 mod held;
 mod inspection;
+mod lacking;
 mod pace;
 mod peer;
 mod placement;
@@ -79,9 +81,8 @@ use uncached::Then;
 use windows::Windows;
 use work::Work;
 
-/// A disk that has changed gets a checkpoint after this time even if its journal has room. So trimmed space comes back,
-/// and the next start has little to replay.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(15);
+/// The usual [`Limits::checkpoint_interval`].
+pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(15);
 /// The most steps that a tick takes to fold deleted snapshots. Each covers at most 128 extents, in about 100 µs.
 const FOLDS_PER_TICK: usize = 4;
 /// The most volumes with damage that one heartbeat names.
@@ -178,6 +179,9 @@ pub struct Limits {
     pub scrub_bytes_per_second: Option<u64>,
     /// The least time between the beginnings of two laps of the scrub.
     pub scrub_interval: Duration,
+    /// A disk that has changed gets a checkpoint after this time even if its journal has room. So trimmed space comes
+    /// back, and the next start has little to replay.
+    pub checkpoint_interval: Duration,
 }
 
 /// How far the last tick got with the layers of deleted snapshots.
@@ -193,6 +197,7 @@ enum Folding {
 pub struct Node {
     identity: NodeIdentity,
     timing: Timing,
+    checkpoint_interval: Duration,
     engine: Engine,
     replicas: HashMap<ReplicaId, Replica>,
     sessions: HashMap<SessionId, Session>,
@@ -282,6 +287,7 @@ impl Node {
             held: HeldMessages::default(),
             effects: Effects::default(),
             pulls: Pulls::new(limits.resync_bytes_per_second),
+            checkpoint_interval: limits.checkpoint_interval,
             readers: Readers::default(),
             scans: HashMap::default(),
             windows: Windows::default(),
@@ -393,6 +399,11 @@ impl Node {
     /// For how long the disk has been failing its reads, if it does. A few bad sectors do not count.
     pub fn reads_fail_for(&self) -> Option<Duration> {
         self.disk_watch.reads_fail_for()
+    }
+
+    /// The least time between two laps of the scrub; `None` if it is turned off.
+    pub fn scrub_interval(&self) -> Option<Duration> {
+        self.scrubber.interval()
     }
 
     /// The number of complete scrubs since the start, and the time since the last one or else since the first began.
@@ -523,6 +534,7 @@ impl Node {
         self.pace.advance(self.engine.backlog(), now);
         self.budget.advance(now);
         self.release_held(now)?;
+        self.list_recorded_losses();
         // While a batch is written through, later writes gather, because they would not be accepted any sooner.
         if self.engine.has_uncommitted() && !self.engine.is_writing_through() && self.may_write_batch(now) {
             self.write_batch(now)?;
@@ -747,7 +759,7 @@ impl Node {
         // A checkpoint covers only what is applied. The rest needs another one, even if the disk is idle afterwards.
         let applied = self.engine.applied();
         let (then, applied_then) = self.checkpointed;
-        if self.checkpointing || applied == applied_then || now.since(then) < CHECKPOINT_EVERY {
+        if self.checkpointing || applied == applied_then || now.since(then) < self.checkpoint_interval {
             return;
         }
         if let Some(job) = self.engine.start_checkpoint(true) {

@@ -5,8 +5,9 @@ use super::effects::Effect;
 use super::pace::Party;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use quoin_replication::replica::{PullError, PulledExtent, Puller, Repairer, Rest, Verdict};
-use quoin_store::{PlaceId, View};
+use quoin_store::{DiskFormat, ExtentContent, PlaceId, View};
 use quoin_types::collections::HashMap;
+use quoin_types::extent::ExtentInfo;
 use quoin_types::limits::SEGMENT_BYTES_MAX;
 use quoin_types::rate_limit::RateLimit;
 use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SessionId, Version};
@@ -93,7 +94,7 @@ impl Pulls {
     }
 
     /// What to do with a repair.
-    pub(super) fn verdict(&self, id: PullId, position: Seq, own: Option<Version>) -> Verdict {
+    pub(super) fn verdict(&self, id: PullId, position: Seq, own: Option<ExtentInfo>) -> Verdict {
         match self.pulls.get(&id) {
             Some(Pull { work: Work::Repair(repairer), .. }) => repairer.verdict(position, own),
             _ => Verdict::NotYet,
@@ -221,12 +222,17 @@ impl Node {
         &mut self,
         id: PullId,
         replica: ReplicaId,
-        pulled: PulledExtent,
+        mut pulled: PulledExtent,
         place: Option<PlaceId>,
     ) -> Result<(), Fatal> {
         let (extent, version) = (pulled.extent, pulled.version);
-        let stored = self.charging(Some(Party::Pulls), |node| node.store(replica, pulled, place));
-        let refusal = stored.err().map(refusal_or_fatal).transpose()?;
+        let refusal = match self.weigh_loss(id, &mut pulled) {
+            Ok(()) => {
+                let stored = self.charging(Some(Party::Pulls), |node| node.store(replica, pulled, place));
+                stored.err().map(refusal_or_fatal).transpose()?
+            }
+            Err(refusal) => Some(refusal),
+        };
         let Some(Pull { work: Work::Resync(puller), .. }) = self.pulls.pulls.get_mut(&id) else {
             return Ok(());
         };
@@ -239,6 +245,15 @@ impl Node {
             Some(Err(refusal)) => self.fail_pull(id, refusal),
         }
         Ok(())
+    }
+
+    /// L2: whether an extent may be stored although the peer has lost some of it.
+    fn weigh_loss(&self, id: PullId, pulled: &mut PulledExtent) -> Result<(), Refusal> {
+        let pull = self.pulls.get(id).filter(|_| pulled.loss.is_some());
+        let Some(Pull { replica, work: Work::Resync(puller), .. }) = pull else { return Ok(()) };
+        puller.weigh_loss(pulled, self.own_info(Site::live(*replica, pulled.extent)).ok().flatten())?;
+        let is_loss = pulled.loss.blocks & !pulled.keep_blocks != 0;
+        if is_loss && self.engine.disk_format() < DiskFormat::V5 { Err(Refusal::PeerDamaged) } else { Ok(()) }
     }
 
     /// The peer has listed its snapshots. Deletes the replica's that belong to another history, and begins to pull
@@ -390,6 +405,10 @@ impl Node {
                 self.fail_pull(id, Refusal::NoSpace);
                 return Ok(());
             }
+            if puller.is_held_up_by_damage() {
+                self.fail_pull(id, Refusal::PeerDamaged);
+                return Ok(());
+            }
             let Some(message) = puller.next_request(window) else { break };
             self.pulls.requested(now);
             self.outputs.push(Output::SendPeer(id, message));
@@ -447,17 +466,20 @@ impl Node {
         pulled: PulledExtent,
         place: Option<PlaceId>,
     ) -> Result<(), quoin_store::Error> {
-        let PulledExtent { extent, version, keep_blocks, checksums, zero_mask, data } = pulled;
-        let (engine, bytes) = (&mut self.engine, data.len() as u64);
+        let PulledExtent { extent, version, keep_blocks, checksums, zero_mask, loss, .. } = pulled;
+        let (engine, bytes) = (&mut self.engine, pulled.data.len() as u64);
         match place.filter(|_| keep_blocks == 0) {
             Some(place) => {
                 engine.put_placed_extent(replica, extent, version, &checksums, zero_mask, place)?
             }
-            None => engine.put_extent(replica, extent, version, keep_blocks, &checksums, zero_mask, data)?,
+            None => engine.put_extent(
+                replica,
+                ExtentContent::new(extent, pulled.info(), pulled.data),
+                keep_blocks,
+            )?,
         };
         self.counters.pulled_bytes += bytes;
-        // Every block of it now comes from a peer or from a later write.
-        self.counters.repaired += u64::from(self.damages.mark_whole(Site::live(replica, extent)));
+        self.mended(Site::live(replica, extent), loss);
         Ok(())
     }
 

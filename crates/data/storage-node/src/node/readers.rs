@@ -113,7 +113,7 @@ impl Node {
             }
             Ok(ReadOutcome::Mismatch { block, version }) => {
                 self.met_damage(site(&read, block.extent()));
-                ReadResult::Mismatch { extent: block.extent(), version: Some(version) }
+                ReadResult::Mismatch { extent: block.extent(), version }
             }
             Err(error) => self.snapshot_read_failed(&read, error)?,
         };

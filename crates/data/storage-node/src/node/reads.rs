@@ -3,6 +3,7 @@
 use super::bypass::{DirectReads, Way};
 use super::damage::{Site, extents};
 use super::disk_watch::Lane;
+use super::pull::PullId;
 use super::snapshots::view;
 use super::stopwatch::{Stopwatch, Wait};
 use super::uncached::Then;
@@ -10,11 +11,16 @@ use super::windows::Span;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use bytes::Bytes;
 use quoin_disk::Queue;
-use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadAhead, ReadOutcome, ReadPlan, View};
+use quoin_store::{
+    Error, ExtentContent, ExtentOutcome, ExtentPlan, MapRead, ReadAhead, ReadOutcome, ReadPlan, ScrubJob,
+    View,
+};
+use quoin_types::extent::ExtentInfo;
 use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{EXTENT_BYTES, Epoch, Moment, ReplicaId, Seq, SessionId, mark};
 use quoin_wire::{
-    Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, ReadSnapshot, Refusal,
+    Compare, Compared, Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, ReadSnapshot,
+    Refusal,
 };
 use std::ops::Range;
 
@@ -44,6 +50,10 @@ pub(super) enum PendingPlan {
     Extent(Fetch, ExtentPlan),
     /// An extent that may be damaged, for the node itself.
     Inspect(Site, ExtentPlan),
+    /// The replica's own part of an extent, to complete what a peer has sent for a repair.
+    Merge(PullId, Box<ExtentContent>, ExtentPlan),
+    /// The data of extents whose digests are ready.
+    Verify(Compare, Compared, Box<ScrubJob>),
     /// Map entries, which something else needs first.
     Entries(MapRead, Then),
     /// Blocks that nobody has asked for yet.
@@ -71,7 +81,10 @@ impl ReadJob {
     pub fn run(&mut self) {
         match &mut self.plan {
             PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.run(),
-            PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.run(),
+            PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) | PendingPlan::Merge(.., plan) => {
+                plan.run();
+            }
+            PendingPlan::Verify(.., job) => job.run(),
             PendingPlan::Entries(entries, _) => entries.run(),
             PendingPlan::Ahead(ahead) => ahead.run(),
             PendingPlan::Window(_, plan) => {
@@ -110,8 +123,13 @@ impl ReadJob {
     fn misses_cache(&mut self) -> bool {
         let is_complete = match &mut self.plan {
             PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.try_cached(),
-            PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.try_cached(),
-            PendingPlan::Entries(..) | PendingPlan::Ahead(_) | PendingPlan::Window(..) => Ok(false),
+            PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) | PendingPlan::Merge(.., plan) => {
+                Ok(plan.try_cached())
+            }
+            PendingPlan::Verify(..)
+            | PendingPlan::Entries(..)
+            | PendingPlan::Ahead(_)
+            | PendingPlan::Window(..) => Ok(false),
         };
         // After an error, finishing the read returns it again, and handles it.
         matches!(is_complete, Ok(false))
@@ -204,10 +222,7 @@ impl Node {
         }
         match self.engine.read_extent(fetch.header.replica, view(fetch.view), fetch.extent) {
             Ok(plan) => self.start_read(ReadJob::new(session, PendingPlan::Extent(*fetch, plan))),
-            Err(error) => {
-                let refusal = self.fetch_failed(fetch, error)?;
-                self.fetch_refused(session, fetch, refusal)
-            }
+            Err(error) => self.answer_fetch(session, fetch, Err(error)),
         }
     }
 
@@ -246,7 +261,15 @@ impl Node {
         match job.plan {
             PendingPlan::Blocks(read, plan) => self.finish_blocks(session, read, plan),
             PendingPlan::Snapshot(read, plan) => self.finish_snapshot_read(session, read, plan),
-            PendingPlan::Extent(fetch, plan) => self.finish_extent(session, fetch, plan),
+            PendingPlan::Extent(fetch, plan) => {
+                let outcome = self.engine.finish_extent(plan);
+                self.answer_fetch(session, &fetch, outcome)
+            }
+            PendingPlan::Merge(id, theirs, plan) => self.finish_merge(id, theirs, plan),
+            PendingPlan::Verify(asked, compared, job) => {
+                self.finish_verify(session, &asked, compared, *job);
+                Ok(())
+            }
             PendingPlan::Inspect(site, plan) => {
                 let outcome = self.engine.finish_extent(plan);
                 self.inspected(site, outcome)
@@ -290,7 +313,7 @@ impl Node {
             }
             Ok(ReadOutcome::Mismatch { block, version }) => {
                 self.counters.damaged += 1;
-                let (id, extent, version) = (read.replica, block.extent(), Some(version));
+                let (id, extent) = (read.replica, block.extent());
                 let what = format!("block {block} (extent {extent}) of copy {id} is damaged");
                 self.found_damage(Site::live(id, extent), version, what);
                 ReadResult::Mismatch { extent, version }
@@ -334,66 +357,60 @@ impl Node {
         self.send(session, Message::ReadReply(reply));
     }
 
-    fn finish_extent(&mut self, session: SessionId, fetch: Fetch, plan: ExtentPlan) -> Result<(), Fatal> {
+    fn answer_fetch(
+        &mut self,
+        session: SessionId,
+        fetch: &Fetch,
+        outcome: Result<ExtentOutcome, Error>,
+    ) -> Result<(), Fatal> {
         let position = match self.may_pull(fetch.header) {
             Ok(position) => position,
-            Err(refusal) => return self.fetch_refused(session, &fetch, refusal),
+            Err(refusal) => return self.fetch_refused(session, fetch, refusal),
         };
-        let result = match self.engine.finish_extent(plan) {
-            Ok(ExtentOutcome::Data(content)) => {
-                self.counters.served_bytes += content.data.len() as u64;
-                Ok(FetchedExtent {
-                    position,
-                    version: content.version,
-                    zero_mask: content.zero_mask,
-                    checksums: content.checksums,
-                    data: content.data,
-                })
-            }
-            Ok(ExtentOutcome::Retry(plan)) => {
-                return self.start_read(ReadJob::new(session, PendingPlan::Extent(fetch, plan)));
-            }
-            Ok(ExtentOutcome::Mismatch { block, version }) => {
-                self.counters.damaged += 1;
-                let (id, extent) = (fetch.header.replica, fetch.extent);
-                match fetch.view {
-                    None => {
-                        let what = format!("block {block} (extent {extent}) of copy {id} is damaged");
-                        self.found_damage(Site::live(id, extent), Some(version), what);
-                    }
-                    // An inspection shows whether the snapshot shares the block with the present state.
-                    snapshot => self.suspect(Site { replica: id, snapshot, extent }),
-                }
-                Err(Refusal::Disk)
-            }
-            Err(error) => Err(self.fetch_failed(&fetch, error)?),
-        };
-        let reply = FetchReply { replica: fetch.header.replica, extent: fetch.extent, result };
-        self.send(session, Message::FetchReply(reply));
-        Ok(())
-    }
-
-    fn fetch_failed(&mut self, fetch: &Fetch, error: Error) -> Result<Refusal, Fatal> {
         let site = Site { replica: fetch.header.replica, snapshot: fetch.view, extent: fetch.extent };
-        match &error {
-            Error::Corrupt { .. } => {
-                self.counters.damaged += 1;
-                if self.find_damaged_entries(site.replica, site.extent.byte_offset(), EXTENT_BYTES).is_none()
-                {
-                    self.suspect(site);
-                }
+        let content = match outcome {
+            Ok(ExtentOutcome::Data(content)) => content,
+            Ok(ExtentOutcome::Retry(plan)) => {
+                return self.start_read(ReadJob::new(session, PendingPlan::Extent(*fetch, plan)));
             }
-            Error::Io { .. } => {
+            Ok(ExtentOutcome::Damaged { rest, has_bad_sector }) => {
+                if has_bad_sector {
+                    self.disk_watch.read_failed();
+                }
+                rest
+            }
+            Err(Error::Corrupt { .. }) if self.engine.ensure_healthy().is_ok() => {
+                let snapshot_seq = fetch.view.and_then(|id| self.engine.snapshot_seq(site.replica, id).ok());
+                ExtentContent::new(
+                    site.extent,
+                    ExtentInfo::unknown(snapshot_seq.unwrap_or(position)),
+                    Bytes::new(),
+                )
+            }
+            Err(error @ Error::Io { .. }) => {
                 self.counters.damaged += 1;
-                tracing::error!(replica = %fetch.header.replica, extent = %fetch.extent, %error,
-                    "the device cannot read data");
+                tracing::error!(replica = %site.replica, extent = %site.extent, %error, "the device cannot read data");
                 self.disk_watch.read_failed();
                 self.suspect(site);
-                return Ok(Refusal::Disk);
+                return self.fetch_refused(session, fetch, Refusal::Disk);
             }
-            _ => {}
+            Err(error) => return self.fetch_refused(session, fetch, refusal_or_fatal(error)?),
+        };
+        if content.loss.is_some() {
+            self.peer_met_damage(site);
+            // A disk that fails as a whole may work again, so its blocks are not lost.
+            if !fetch.knows_loss || self.disk_fault().is_some() {
+                return self.fetch_refused(session, fetch, Refusal::Disk);
+            }
         }
-        refusal_or_fatal(error)
+        self.counters.served_bytes += content.data.len() as u64;
+        let ExtentContent { version, zero_mask, checksums, loss, data, .. } = content;
+        let result = Ok(FetchedExtent { position, version, zero_mask, checksums, loss, data });
+        self.send(
+            session,
+            Message::FetchReply(FetchReply { replica: site.replica, extent: site.extent, result }),
+        );
+        Ok(())
     }
 
     pub(super) fn may_read(&self, read: &Read) -> Result<(), Refusal> {

@@ -2,9 +2,12 @@
 
 use super::damage::Site;
 use super::pull::{Pull, PullId, Work};
-use super::{Fatal, Node, Output, refusal_or_fatal};
-use quoin_replication::replica::{PullError, PulledExtent, Repairer, Verdict};
-use quoin_store::{Error, ExtentContent};
+use super::reads::PendingPlan;
+use super::snapshots::view;
+use super::{Fatal, Node, Output, ReadJob, refusal_or_fatal};
+use quoin_replication::replica::{PullError, Repairer, Verdict};
+use quoin_store::{Error, ExtentContent, ExtentOutcome, ExtentPlan};
+use quoin_types::extent::Loss;
 use quoin_types::{Moment, SessionId};
 use quoin_wire::{FetchReply, Refusal, Repair};
 use std::time::Duration;
@@ -22,18 +25,18 @@ impl Node {
         if replica.check_promise(session, order.epoch).is_err()
             || !replica.counts()
             || self.pulls.is_pulling(id)
-            || !self.damages.contains(site)
         {
             return;
         }
+        let Some(lacking) = self.damages.blocks_of(site) else { return };
         let last_epoch = replica.state().epoch;
         self.damages.answered(id);
         // R3: the order is only for the version that it names. Another one may be undamaged.
-        if self.own_version(site) != Ok(order.version) {
+        if self.own_version(site) != Ok(order.version) || lacking == 0 {
             return self.damages.inspect_again(site);
         }
         let source = order.source.clone();
-        let work = Work::Repair(Box::new(Repairer::new(order, last_epoch)));
+        let work = Work::Repair(Box::new(Repairer::new(order, last_epoch, lacking)));
         let pull = self.pulls.insert(Pull {
             replica: id,
             session,
@@ -92,7 +95,7 @@ impl Node {
         let (replica, order) = (pull.replica, repairer.order().clone());
         let site = Site::of(&order);
         let position = self.replicas.get(&replica).map(|state| state.position()).unwrap_or_default();
-        let verdict = match self.own_version(site) {
+        let verdict = match self.own_info(site) {
             Ok(own) => self.pulls.verdict(id, position, own),
             Err(_) => Verdict::Overwritten,
         };
@@ -109,36 +112,105 @@ impl Node {
                 self.fail_pull(id, Refusal::WrongState);
                 Ok(())
             }
-            Verdict::Store(extent) => match self.mend(site, extent) {
-                Ok(()) => {
-                    tracing::warn!(%replica, extent = %order.extent, source = %order.source.address,
-                        snapshot = site.snapshot.map(|id| id.0), "a damaged extent was repaired");
-                    self.end_pull(id);
-                    Ok(())
+
+            Verdict::Lacks => {
+                self.fail_pull(id, Refusal::PeerDamaged);
+                Ok(())
+            }
+            Verdict::Store(pulled) if site.snapshot.is_none() => {
+                let loss = pulled.loss;
+                let stored = self.store(replica, pulled, None);
+                self.repair_ended(id, stored.map(|()| loss))
+            }
+            Verdict::Store(pulled) => {
+                let theirs = ExtentContent::new(pulled.extent, pulled.info(), pulled.data);
+                if pulled.keep_blocks == 0 {
+                    return self.mend_snapshot(id, &theirs);
                 }
-                // The snapshot shares the extent with the present state, which has to be repaired instead.
-                Err(Error::Superseded { .. }) => {
-                    self.end_pull(id);
-                    self.damages.mark_whole(site);
-                    self.suspect(Site::live(replica, site.extent));
-                    Ok(())
+                // The entry of a snapshot is replaced as a whole, so the blocks to keep must be read first.
+                if let Some(Pull { work: Work::Repair(repairer), .. }) = self.pulls.get_mut(id) {
+                    repairer.taken();
                 }
-                Err(error) => {
-                    let refusal = refusal_or_fatal(error)?;
-                    self.fail_pull(id, refusal);
-                    Ok(())
+                match self.engine.read_extent(replica, view(site.snapshot), site.extent) {
+                    Ok(plan) => self.start_merge(id, Box::new(theirs), plan),
+                    Err(error) => self.repair_ended(id, Err(error)),
                 }
-            },
+            }
         }
     }
 
-    fn mend(&mut self, site: Site, pulled: PulledExtent) -> Result<(), Error> {
-        let Some(snapshot) = site.snapshot else { return self.store(site.replica, pulled, None) };
-        let PulledExtent { extent, version, checksums, zero_mask, data, .. } = pulled;
-        self.counters.pulled_bytes += data.len() as u64;
-        let content = ExtentContent { extent, version, zero_mask, checksums, data };
-        self.engine.repair_snapshot(site.replica, snapshot, &content)?;
-        self.counters.repaired += u64::from(self.damages.mark_whole(site));
+    fn start_merge(&mut self, id: PullId, theirs: Box<ExtentContent>, plan: ExtentPlan) -> Result<(), Fatal> {
+        self.start_read(ReadJob::new(ReadJob::NO_SESSION, PendingPlan::Merge(id, theirs, plan)))
+    }
+
+    /// The replica's own blocks of a snapshot's extent have been read.
+    pub(super) fn finish_merge(
+        &mut self,
+        id: PullId,
+        theirs: Box<ExtentContent>,
+        plan: ExtentPlan,
+    ) -> Result<(), Fatal> {
+        match self.engine.finish_extent(plan) {
+            Ok(ExtentOutcome::Data(own) | ExtentOutcome::Damaged { rest: own, .. }) => {
+                self.mend_snapshot(id, &theirs.completed_from(&own))
+            }
+            Ok(ExtentOutcome::Retry(plan)) => self.start_merge(id, theirs, plan),
+            Err(Error::Io { .. }) => {
+                self.fail_pull(id, Refusal::Disk);
+                Ok(())
+            }
+            Err(error) => self.repair_ended(id, Err(error)),
+        }
+    }
+
+    fn mend_snapshot(&mut self, id: PullId, content: &ExtentContent) -> Result<(), Fatal> {
+        let Some(Pull { work: Work::Repair(repairer), .. }) = self.pulls.get(id) else { return Ok(()) };
+        let site = Site::of(repairer.order());
+        let Some(snapshot) = site.snapshot else { return Ok(()) };
+        let stored = self.engine.repair_snapshot(site.replica, snapshot, content);
+        if stored.is_ok() {
+            self.counters.pulled_bytes += content.data.len() as u64;
+            self.mended(site, content.loss);
+        }
+        self.repair_ended(id, stored.map(|_| content.loss))
+    }
+
+    /// An extent has been replaced by a peer's, except for what that has lost.
+    pub(super) fn mended(&mut self, site: Site, loss: Loss) {
+        if loss.is_some() {
+            self.damages.inspect_again(site);
+        } else {
+            self.counters.repaired += u64::from(self.damages.mark_whole(site));
+        }
+    }
+
+    /// Ends a repair that has tried to store what the peer had.
+    fn repair_ended(&mut self, id: PullId, stored: Result<Loss, Error>) -> Result<(), Fatal> {
+        let Some(Pull { work: Work::Repair(repairer), .. }) = self.pulls.get(id) else { return Ok(()) };
+        let order = repairer.order();
+        let site = Site::of(order);
+        match stored {
+            Ok(loss) => {
+                let what = if loss.is_some() {
+                    "some blocks of a damaged extent were repaired"
+                } else {
+                    "a damaged extent was repaired"
+                };
+                tracing::warn!(replica = %site.replica, extent = %site.extent, source = %order.source.address,
+    snapshot = site.snapshot.map(|id| id.0), "{what}");
+                self.end_pull(id);
+            }
+            // The snapshot shares the extent with the present state, which has to be repaired instead.
+            Err(Error::Superseded { .. }) => {
+                self.end_pull(id);
+                self.damages.mark_whole(site);
+                self.suspect(Site::live(site.replica, site.extent));
+            }
+            Err(error) => {
+                let refusal = refusal_or_fatal(error)?;
+                self.fail_pull(id, refusal);
+            }
+        }
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use super::damage::Site;
 use super::disk_watch::Lane;
 use super::scrub_progress::ScrubProgress;
 use super::{Fatal, Node, Output};
-use quoin_store::{Harm, Scrub, ScrubJob};
+use quoin_store::{Damage, Scrub, ScrubJob};
 use quoin_types::rate_limit::RateLimit;
 use quoin_types::{BLOCK_BYTES, Moment, Seq};
 use std::time::Duration;
@@ -86,6 +86,10 @@ impl Scrubber {
         Some(rate.due().max(self.lap_begins))
     }
 
+    pub(super) fn interval(&self) -> Option<Duration> {
+        self.rate.as_ref().map(|_| self.interval)
+    }
+
     pub(super) fn laps(&self) -> u64 {
         self.scrub.laps()
     }
@@ -149,13 +153,18 @@ impl Node {
     pub fn on_scrubbed(&mut self, job: ScrubJob) -> Result<(), Fatal> {
         let report = self.engine.finish_scrub(job);
         self.disk_watch.ended(Lane::Scrub, None);
-        if report.damaged.iter().any(|damage| damage.harm == Harm::Unreadable) {
-            self.disk_watch.scrubbed(false);
-        } else if report.data_bytes > 0 {
-            self.disk_watch.scrubbed(true);
+        if report.data_bytes > 0 {
+            self.disk_watch.scrubbed(!report.is_mostly_unreadable);
         }
-        self.counters.damaged += report.damaged.len() as u64;
-        for damage in report.damaged {
+        self.list_scrubbed(report.damaged);
+        self.scrubber.is_probing = false;
+        self.scrubber.ended(report.bytes);
+        Ok(())
+    }
+
+    pub(super) fn list_scrubbed(&mut self, damaged: Vec<Damage>) {
+        self.counters.damaged += damaged.len() as u64;
+        for damage in damaged {
             let site = Site { replica: damage.replica, snapshot: damage.snapshot, extent: damage.extent };
             if self.own_version(site).is_err() {
                 // Its snapshot is deleted, but not folded yet.
@@ -166,9 +175,6 @@ impl Node {
             let version = damage.version.filter(|version| *version != Seq(u64::MAX));
             self.found_damage(site, version, damage);
         }
-        self.scrubber.is_probing = false;
-        self.scrubber.ended(report.bytes);
-        Ok(())
     }
 }
 

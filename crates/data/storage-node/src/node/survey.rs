@@ -1,8 +1,9 @@
 //! Paces the engine's survey, which reads the maps once after a start (rule E10).
 
+use super::damage::Site;
 use super::uncached::Then;
 use super::{Fatal, Node, ReadJob};
-use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId};
+use quoin_types::{ExtentIndex, Moment, ReplicaId};
 use std::time::Duration;
 
 /// The time between steps, each of which is at most eight requests to the device. It is longer while others need that.
@@ -61,9 +62,8 @@ impl Node {
 
     /// Has these entries of live maps repaired.
     pub(super) fn note_damaged_entries(&mut self, damaged: &[(ReplicaId, ExtentIndex)]) {
-        for run in damaged.chunk_by(|a, b| (a.0, a.1.next()) == *b) {
-            let (replica, first) = run[0];
-            self.find_damaged_entries(replica, first.byte_offset(), run.len() as u64 * EXTENT_BYTES);
+        for (replica, extent) in damaged {
+            self.list_damage(Site::live(*replica, *extent));
         }
     }
 }

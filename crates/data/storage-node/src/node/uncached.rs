@@ -6,6 +6,7 @@
 use super::pull::PullId;
 use super::read_ahead::Window;
 use super::reads::PendingPlan;
+use super::snapshots::view;
 use super::{Fatal, Node, Output, ReadJob};
 use quoin_store::{MapRead, View};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, SessionId};
@@ -70,6 +71,10 @@ impl Node {
                 self.engine.uncached_for_runs(request.replica, request.since, request.offset, request.length)
             }
             Message::Changes(asked) => self.uncached_for_changes(asked),
+            Message::Compare(asked) => {
+                let length = u64::from(asked.count) * EXTENT_BYTES;
+                self.engine.uncached(asked.replica, view(asked.view), asked.first.byte_offset(), length)
+            }
             _ => None,
         };
         entries.map(|entries| self.hold_for(entries))

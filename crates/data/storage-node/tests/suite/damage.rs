@@ -148,6 +148,7 @@ impl Test {
             header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(0) },
             extent,
             view,
+            knows_loss: false,
         };
         self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
         self.rig.pump();
@@ -182,7 +183,8 @@ impl Test {
         let data: Bytes = blocks.iter().flat_map(|byte| vec![*byte; BLOCK_BYTES as usize]).collect();
         let checksums = block_checksums(&data).try_into().unwrap();
         let (position, version, extent) = (Seq(version), Seq(version), ExtentIndex(extent));
-        let fetched = FetchedExtent { position, version, zero_mask: 0, checksums, data };
+        let fetched =
+            FetchedExtent { position, version, zero_mask: 0, checksums, data, loss: Default::default() };
         self.answer(FetchReply { replica: PEER, extent, result: Ok(fetched) });
     }
 
@@ -207,6 +209,7 @@ fn r3_a_damaged_block_is_reported_and_replaced() {
     test.rot_block(1, 5);
     assert_eq!(test.read(0, 32), mismatch(1, Some(1)));
     test.tick();
+    test.tick();
     let told = test.told().expect("the gateway gets a report");
     assert_eq!((told.extent, told.version, told.tried), (ExtentIndex(1), Some(Seq(1)), vec![]));
     test.order(1, Some(1));
@@ -224,6 +227,7 @@ fn r3_a_damaged_entry_is_reported_and_replaced() {
     test.write(0, 48, 7);
     test.rot_entry(2);
     assert_eq!(test.read(0, 48), mismatch(2, None), "not a refusal: the gateway reads elsewhere");
+    test.tick();
     test.tick();
     assert_eq!(test.told().map(|told| (told.extent, told.version)), Some((ExtentIndex(2), None)));
     test.order(2, None);
@@ -341,6 +345,7 @@ fn a_write_onto_a_damaged_entry_is_refused_and_the_node_goes_on() {
         join_at: Seq(3),
         source_mixed: false,
         source,
+        accepts_loss: false,
     }));
     test.rig.answer(Message::SnapshotList(SnapshotList { replica: PEER, result: Ok((Seq(2), vec![])) }));
     test.rig.answer(Message::ListReply(ListReply { replica: PEER, result: Ok((Seq(2), vec![])) }));
@@ -352,14 +357,8 @@ fn a_write_onto_a_damaged_entry_is_refused_and_the_node_goes_on() {
 fn a_read_error_of_the_device_counts_as_damage_and_the_node_goes_on() {
     let mut test = Test::new(OFF);
     test.write(0, 32, 7);
-    let unreadable = Fault {
-        operation: Operation::Read,
-        name_prefix: "data".into(),
-        after: 0,
-        times: 2,
-        effect: Effect::InputOutput,
-    };
-    test.faulty.inject(unreadable);
+    // The read, the inspection, and three tries of the first block.
+    test.fail_reads(5);
     assert!(matches!(test.read(16, 16), ReadResult::Mismatch { extent: ExtentIndex(1), .. }));
     assert_eq!(test.damage(), (0, 0, 0), "only an inspection makes it certain");
     test.tick();
@@ -457,8 +456,7 @@ fn with_damaged_snapshots() -> (Test, [Option<SnapshotId>; 2]) {
     let snapshots = [test.snapshot(10), test.snapshot(11)];
     test.write(0, 16, 8);
     test.until_applied();
-    test.tick();
-    test.tick();
+    (0..3).for_each(|_| test.tick());
     (test, snapshots)
 }
 

@@ -33,6 +33,7 @@ fn order_after(node: &mut Node, session: SessionId, epoch: u64, started: Epoch) 
         join_at: Seq(8),
         source_mixed: false,
         source: Source { node: NodeId(2), address: "peer".into(), replica: ReplicaId(2) },
+        accepts_loss: false,
     };
     node.outputs();
     node.on_message(session, Message::Resync(order), NOW).unwrap();

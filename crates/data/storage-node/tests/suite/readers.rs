@@ -83,6 +83,7 @@ impl Test {
             join_at: Seq(20),
             source_mixed: false,
             source: Source { node: NodeId(2), address: String::new(), replica: PEER },
+            accepts_loss: false,
         }));
     }
 

@@ -94,6 +94,7 @@ impl Test {
             join_at: Seq(self.position + 1),
             source_mixed: false,
             source: Source { node: NodeId(2), address: String::new(), replica: PEER },
+            accepts_loss: false,
         }));
     }
 
@@ -118,7 +119,14 @@ impl Test {
                     let version = versions[&fetch.extent.0];
                     let (data, mut checksums) = (block(version), [0; 16]);
                     checksums[0] = block_checksum(&data);
-                    FetchedExtent { position, version: Seq(version), zero_mask: !1, checksums, data }
+                    FetchedExtent {
+                        position,
+                        version: Seq(version),
+                        zero_mask: !1,
+                        checksums,
+                        data,
+                        loss: Default::default(),
+                    }
                 };
                 let is_damaged = self.damaged == Some(fetch.extent.0);
                 let result = if is_damaged { Err(Refusal::Disk) } else { self.view(fetch.view).map(content) };
@@ -176,6 +184,7 @@ impl Test {
                 header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after },
                 extent,
                 view,
+                knows_loss: false,
             };
             self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
             self.rig.pump();

@@ -63,6 +63,7 @@ fn resync(epoch: u64, common: u64) -> Message {
         join_at: Seq(9),
         source_mixed: false,
         source: Source { node: NodeId(2), address: String::new(), replica: PEER },
+        accepts_loss: false,
     })
 }
 
@@ -114,6 +115,7 @@ fn n4_a_peer_sees_a_snapshot_as_it_was() {
             header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(3) },
             extent,
             view,
+            knows_loss: false,
         };
         Message::Fetch(fetch)
     };

@@ -163,6 +163,7 @@ fn a_peer_is_served_without_a_wait() {
             header: PullHeader { replica, epoch, last_epoch, allow_mixed, after },
             extent: ExtentIndex(500),
             view,
+            knows_loss: false,
         };
         let answer = test.ask_cold(Message::Fetch(fetch));
         let Some(Message::FetchReply(reply)) = answer else { panic!("{answer:?}") };
@@ -181,6 +182,7 @@ fn nothing_is_read_for_a_refused_read_or_fetch() {
         header: PullHeader { replica, epoch, last_epoch: EPOCH, allow_mixed: false, after },
         extent,
         view,
+        knows_loss: false,
     };
     let answer = test.ask_cold(Message::Fetch(fetch));
     assert!(matches!(answer, Some(Message::FetchReply(FetchReply { result: Err(_), .. }))));
@@ -201,10 +203,18 @@ fn a_resync_does_not_wait() {
         join_at,
         source_mixed: false,
         source: Source { node: NodeId(2), address: String::new(), replica: PEER },
+        accepts_loss: false,
     }));
     let data = Bytes::from(vec![8; EXTENT_BYTES as usize]);
     let checksums = block_checksums(&data).try_into().unwrap();
-    let fetched = FetchedExtent { position: Seq(8), version: Seq(8), zero_mask: 0, checksums, data };
+    let fetched = FetchedExtent {
+        position: Seq(8),
+        version: Seq(8),
+        zero_mask: 0,
+        checksums,
+        data,
+        loss: Default::default(),
+    };
     for answer in [
         Message::SnapshotList(SnapshotList { replica: PEER, result: Ok((Seq(8), vec![])) }),
         Message::ListReply(ListReply { replica: PEER, result: Ok((Seq(8), vec![])) }),

@@ -3,6 +3,7 @@
 use super::Salt;
 use super::superblock::CAPACITY_BYTES_MAX;
 use crate::space::slots::Slot;
+use quoin_types::extent::{ExtentInfo, Loss};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -27,10 +28,10 @@ struct Bytes {
     checksums: [U32; 16],
     zero_mask: U16,
     kind: u8,
-    reserved: u8,
+    is_version_unknown: u8,
     borrowed_slot: U32,
     borrowed_mask: U16,
-    reserved_end: [u8; 2],
+    lost_mask: U16,
     checksum: U32,
 }
 
@@ -75,6 +76,8 @@ pub(crate) struct Entry {
     pub(crate) checksums: [u32; 16],
     /// E6: blocks that are not in `slot`, but still in that of an older entry of the extent.
     pub(crate) borrowed: Option<Borrowed>,
+    /// L1: blocks that must not be read, whatever the slot holds. They have their place in it like any data.
+    pub(crate) loss: Loss,
 }
 
 /// Blocks that an entry reads from a slot that it does not own.
@@ -101,8 +104,17 @@ pub(crate) enum Cell {
 
 impl Entry {
     /// An extent that no write ever touched.
-    pub(crate) const UNTOUCHED: Entry =
-        Entry { slot: None, version: Seq::ZERO, zero_mask: ALL_ZERO, checksums: [0; 16], borrowed: None };
+    pub(crate) const UNTOUCHED: Entry = Entry {
+        slot: None,
+        version: Seq::ZERO,
+        zero_mask: ALL_ZERO,
+        checksums: [0; 16],
+        borrowed: None,
+        loss: Loss::NONE,
+    };
+
+    /// What stands in for a damaged entry. It needs a slot and a bound for its version before it is stored.
+    pub(crate) const UNKNOWN: Entry = Entry { zero_mask: 0, loss: Loss::ALL, ..Entry::UNTOUCHED };
 
     /// An extent zeroed by `version`. It keeps an entry (rule S3).
     pub(crate) const fn zeroed(version: Version) -> Entry {
@@ -117,6 +129,21 @@ impl Entry {
             Some(entry) if entry.slot.is_none() => entry,
             _ => Entry::zeroed(version),
         }
+    }
+
+    pub(crate) fn info(&self) -> ExtentInfo {
+        let Self { version, zero_mask, checksums, loss, .. } = *self;
+        ExtentInfo { version, zero_mask, checksums, loss }
+    }
+
+    /// The same entry, before a write or trim with this seq changes its blocks. The seq replaces a mere bound.
+    pub(crate) fn changed_by(self, seq: Seq) -> Entry {
+        let version = if self.loss.is_version_unknown { seq } else { self.version.max(seq) };
+        Entry { version, loss: Loss::of(self.loss.blocks), ..self }
+    }
+
+    pub(crate) const fn is_lost(&self, block: u32) -> bool {
+        self.loss.blocks >> block & 1 == 1
     }
 
     pub(crate) const fn is_zero(&self, block: u32) -> bool {
@@ -142,12 +169,14 @@ impl Entry {
     /// The block gets new data, in the entry's own slot.
     pub(crate) fn set_data(&mut self, block: u32, checksum: u32) {
         self.stop_borrowing(block);
+        self.loss.blocks &= !(1 << block);
         self.zero_mask &= !(1 << block);
         self.checksums[block as usize] = checksum;
     }
 
     pub(crate) fn set_zero(&mut self, block: u32) {
         self.stop_borrowing(block);
+        self.loss.blocks &= !(1 << block);
         self.zero_mask |= 1 << block;
         self.checksums[block as usize] = 0;
     }
@@ -164,6 +193,7 @@ impl Entry {
         self.slot.is_none_or(|slot| slot.0 < CAPACITY_BYTES_MAX / EXTENT_BYTES)
             && (self.zero_mask == ALL_ZERO) == self.slot.is_none()
             && self.borrowed.is_none_or(may_borrow)
+            && self.loss.fits(self.zero_mask)
     }
 }
 
@@ -190,6 +220,15 @@ impl Cell {
         }
     }
 
+    /// Whether it says that something is lost.
+    pub(crate) fn has_loss(&self) -> bool {
+        match self {
+            Cell::Entry(entry) => entry.loss.is_some(),
+            Cell::Lost => true,
+            Cell::Empty | Cell::Unwritten => false,
+        }
+    }
+
     /// The slot that it borrows from.
     pub(crate) fn borrowed_slot(&self) -> Option<Slot> {
         match self {
@@ -212,10 +251,10 @@ impl Cell {
             checksums: entry.checksums.map(U32::new),
             zero_mask: U16::new(entry.zero_mask),
             kind,
-            reserved: 0,
+            is_version_unknown: entry.loss.is_version_unknown.into(),
             borrowed_slot: U32::new(entry.borrowed.map_or(0, |borrowed| borrowed.slot.0 as u32)),
             borrowed_mask: U16::new(entry.borrowed.map_or(0, |borrowed| borrowed.mask)),
-            reserved_end: [0; 2],
+            lost_mask: U16::new(entry.loss.blocks),
             checksum: U32::new(0),
         };
         bytes.checksum = U32::new(checksum(&bytes, salt, map, extent));
@@ -241,6 +280,10 @@ impl Cell {
                         slot: Slot(bytes.borrowed_slot.get().into()),
                         mask: bytes.borrowed_mask.get(),
                     }),
+                    loss: Loss {
+                        blocks: bytes.lost_mask.get(),
+                        is_version_unknown: bytes.is_version_unknown != 0,
+                    },
                 };
                 entry.is_sound().then_some(Cell::Entry(entry))
             }
@@ -274,7 +317,10 @@ mod tests {
         entry.set_data(3, 0xabcd);
         let borrowed = Some(Borrowed { slot: Slot(u32::MAX.into()), mask: 1 << 3 });
         let borrowing = Entry { borrowed, ..entry };
-        for cell in [Cell::Entry(entry), Cell::Entry(borrowing), Cell::Empty, Cell::Unwritten, Cell::Lost] {
+        let with_loss =
+            [Entry { loss: Loss::of(1 << 3), ..entry }, Entry { slot: entry.slot, ..Entry::UNKNOWN }];
+        let entries = [entry, borrowing].into_iter().chain(with_loss).map(Cell::Entry);
+        for cell in entries.chain([Cell::Empty, Cell::Unwritten, Cell::Lost]) {
             let bytes = cell.encode(salt, map, extent);
             let decode = |map, extent| Cell::decode(&bytes, salt, map, extent);
             assert_eq!(decode(map, extent), Some(cell));

@@ -30,12 +30,14 @@ pub enum DiskFormat {
     V3 = 3,
     /// A replica may have more than 1,024 layers. Since version 0.4.0.
     V4 = 4,
+    /// Entries may have lost blocks (L1). Since version 0.5.0.
+    V5 = 5,
 }
 
 impl DiskFormat {
     /// The format with this number, if this version knows it.
     pub fn numbered(number: u32) -> Option<Self> {
-        [Self::V2, Self::V3, Self::V4].into_iter().find(|format| *format as u32 == number)
+        [Self::V2, Self::V3, Self::V4, Self::V5].into_iter().find(|format| *format as u32 == number)
     }
 
     /// The most layers that a replica may get. Older versions would take more for damage.

@@ -51,7 +51,7 @@ pub(crate) fn decode(block: &[u8]) -> Result<(Identity, DiskFormat), Error> {
     }
     let found = bytes.version.get();
     let Some(format) = DiskFormat::numbered(found) else {
-        return Err(Error::UnknownVersion { what: NAME.to_owned(), found, known: "2 to 4" });
+        return Err(Error::UnknownVersion { what: NAME.to_owned(), found, known: "2 to 5" });
     };
     if bytes.checksum.get() != checksum(bytes) {
         return Err(Error::corrupt(NAME, "its checksum is wrong"));

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::engine::Engine;
+use crate::format::DiskFormat;
 use crate::format::entry::{Cell, Entry, Layer, MapId};
 use crate::space::slots::Slot;
 use quoin_types::{ExtentIndex, ReplicaId, SnapshotId, Version};
@@ -28,6 +29,10 @@ pub(crate) struct OldExtent {
 }
 
 impl OldExtent {
+    /// An extent whose entry is damaged or wrong. `entry` takes its place, and its slot is neither used nor freed.
+    pub(crate) fn lost(entry: Entry, keeper: Option<Layer>) -> Self {
+        Self { entry, is_written: false, is_lost: true, keeper }
+    }
     /// Whether no snapshot needs its slot, which may then be written in place or freed.
     pub(crate) fn is_private(&self) -> bool {
         self.is_written && self.keeper.is_none()
@@ -75,7 +80,8 @@ impl Engine {
         replica.look_up(&self.pool, from.layer, extent)
     }
 
-    /// The state of an extent before a change to this version, and who still needs that state.
+    /// The state of an extent before a change to this version, and who still needs that state. If its entry is damaged,
+    /// all its blocks count as lost, unless the disk's format cannot say so (L1).
     pub(crate) fn old_extent(
         &self,
         id: ReplicaId,
@@ -83,8 +89,16 @@ impl Engine {
         version: Version,
     ) -> Result<OldExtent, Error> {
         let replica = self.replica_ref(id)?;
-        let (entry, keeper) = (replica.own(extent)?, replica.keeper(extent, version));
-        Ok(OldExtent { entry, is_written: entry != Entry::UNTOUCHED, is_lost: false, keeper })
+        let keeper = replica.keeper(extent, version);
+        match replica.own(extent) {
+            Ok(entry) => {
+                Ok(OldExtent { entry, is_written: entry != Entry::UNTOUCHED, is_lost: false, keeper })
+            }
+            Err(Error::Corrupt { .. }) if self.format >= DiskFormat::V5 => {
+                Ok(OldExtent::lost(Entry::UNKNOWN, keeper))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// As [`Engine::old_extent`], for an extent that is replaced as a whole. Its old entry may be damaged.
@@ -96,8 +110,7 @@ impl Engine {
     ) -> Result<OldExtent, Error> {
         match self.old_extent(id, extent, version) {
             Err(Error::Corrupt { .. }) => {
-                let keeper = self.replica_ref(id)?.keeper(extent, version);
-                Ok(OldExtent { entry: Entry::UNTOUCHED, is_written: false, is_lost: true, keeper })
+                Ok(OldExtent::lost(Entry::UNTOUCHED, self.replica_ref(id)?.keeper(extent, version)))
             }
             result => result,
         }

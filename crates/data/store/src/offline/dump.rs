@@ -78,12 +78,16 @@ struct CellText(Option<Cell>);
 impl fmt::Display for CellText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(Cell::Entry(Entry { slot, version, zero_mask, borrowed, .. })) => {
+            Some(Cell::Entry(Entry { slot, version, zero_mask, borrowed, loss, .. })) => {
                 match slot {
                     Some(slot) => write!(f, "slot {}", slot.0)?,
                     None => write!(f, "no slot")?,
                 }
-                write!(f, ", version {version}, zero {zero_mask:016b}")?;
+                let at_most = if loss.is_version_unknown { "at most " } else { "" };
+                write!(f, ", version {at_most}{version}, zero {zero_mask:016b}")?;
+                if loss.is_some() {
+                    write!(f, ", lost {:016b}", loss.blocks)?;
+                }
                 borrowed.map_or(Ok(()), |it| write!(f, ", borrows {:016b} from slot {}", it.mask, it.slot.0))
             }
             Some(Cell::Empty) => write!(f, "never written"),

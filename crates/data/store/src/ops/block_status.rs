@@ -63,8 +63,8 @@ impl Engine {
         self.check_range(id, offset_bytes, length_bytes, u64::MAX)?;
         let state = |entry: Option<&Entry>, block| match entry {
             Some(entry) if entry.version <= since => Some(BlockState::Unchanged),
-            Some(entry) => Some(allocation(entry, block)),
-            None => None,
+            Some(entry) if !entry.loss.is_version_unknown => Some(allocation(entry, block)),
+            _ => None,
         };
         let range = offset_bytes..offset_bytes + length_bytes;
         self.runs(self.map_of(id, view)?, since, range, BlockState::Unchanged, state)
@@ -101,10 +101,16 @@ impl Engine {
                 examined += 1;
                 let entry = match self.look_up(map, extent) {
                     Ok(entry) => Some(entry),
-                    Err(Error::Corrupt { .. }) if state(None, blocks.start).is_some() => None,
-                    Err(Error::Corrupt { .. }) if !runs.is_empty() => break 'chunks,
+                    Err(Error::Corrupt { .. }) => None,
                     Err(error) => return Err(error),
                 };
+                if state(entry.as_ref(), blocks.start).is_none() {
+                    if runs.is_empty() {
+                        let what = format!("the map entry of extent {extent} of copy {}", map.replica);
+                        return Err(Error::corrupt(what, "its version is unknown"));
+                    }
+                    break 'chunks;
+                }
                 blocks.filter_map(|block| state(entry.as_ref(), block)).for_each(|state| runs.push(1, state));
             }
         }

@@ -1,97 +1,18 @@
-//! Operations for resync and space: which extents have changed, what an extent contains, and how many slots a write
-//! takes.
+//! Operations for resync and space: which extents have changed, and how many slots a write takes.
 
 use crate::Error;
 use crate::engine::Engine;
-use crate::format::entry::{Entry, MapId};
+use crate::format::entry::MapId;
 use crate::maps::map_file::extents_of;
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::replica::Replica;
 use crate::maps::view::View;
-use crate::ops::read::{ReadPlan, Verdict};
+
 use crate::ops::write::parts;
-use bytes::Bytes;
-use quoin_types::{BLOCK_BYTES, BlockIndex, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 
-/// A planned read of a whole extent for a peer, like [`ReadPlan`].
-pub struct ExtentPlan {
-    extent: ExtentIndex,
-    plan: ReadPlan,
-}
-
-/// A whole extent, as [`Engine::put_extent`] takes it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ExtentContent {
-    /// Its index.
-    pub extent: ExtentIndex,
-    /// Its version; zero if it was never touched.
-    pub version: Version,
-    /// Bit set: the block reads as zeros and is not in `data`.
-    pub zero_mask: u16,
-    /// The checksums of the blocks in `data`; 0 for the others.
-    pub checksums: [u32; 16],
-    /// The blocks that are not zeros, in order.
-    pub data: Bytes,
-}
-
-/// The result of reading an extent.
-#[must_use]
-pub enum ExtentOutcome {
-    /// The whole extent, verified.
-    Data(ExtentContent),
-    /// The extent has changed during the read. Run this plan instead.
-    Retry(ExtentPlan),
-    /// A block does not match its checksum, so the disk has damaged it.
-    Mismatch {
-        /// The first such block.
-        block: BlockIndex,
-        /// The extent's version.
-        version: Version,
-    },
-}
-
-impl ExtentPlan {
-    /// As [`ReadPlan::try_cached`].
-    pub fn try_cached(&mut self) -> Result<bool, Error> {
-        self.plan.try_cached()
-    }
-
-    /// As [`ReadPlan::run`].
-    pub fn run(&mut self) {
-        self.plan.run();
-    }
-}
+use quoin_types::{BLOCK_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 
 impl Engine {
-    /// Plans the read of a whole extent.
-    pub fn read_extent(
-        &mut self,
-        id: ReplicaId,
-        view: View,
-        extent: ExtentIndex,
-    ) -> Result<ExtentPlan, Error> {
-        let segment_bytes = self.replica_ref(id)?.segment_bytes;
-        let offset = extent.byte_offset();
-        if offset >= segment_bytes {
-            return Err(Error::OutOfRange { offset, length: EXTENT_BYTES });
-        }
-        self.statistics.reads += 1;
-        Ok(ExtentPlan { extent, plan: self.plan(id, view, offset, EXTENT_BYTES, true)? })
-    }
-
-    /// Ends the read of an extent.
-    pub fn finish_extent(&mut self, plan: ExtentPlan) -> Result<ExtentOutcome, Error> {
-        let extent = plan.extent;
-        Ok(match self.verify(plan.plan)? {
-            Verdict::Good(data, _, entry) => {
-                let Entry { version, zero_mask, checksums, .. } = entry;
-                ExtentOutcome::Data(ExtentContent { extent, version, zero_mask, checksums, data })
-            }
-            Verdict::Retry(plan) => ExtentOutcome::Retry(ExtentPlan { extent, plan }),
-            Verdict::Mismatch(block, version) => ExtentOutcome::Mismatch { block, version },
-        })
-    }
-
     /// The extents from `from` on whose version in this view is above `since`, in order, at most `max`. Damaged entries
     /// are included with the highest possible version: theirs is unknown, so they may have changed.
     pub fn changed_since(

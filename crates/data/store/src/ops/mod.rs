@@ -2,6 +2,7 @@
 
 pub(crate) mod block_status;
 pub(crate) mod extents;
+pub(crate) mod losses;
 pub(crate) mod peer_extent;
 pub(crate) mod placement;
 pub(crate) mod read;

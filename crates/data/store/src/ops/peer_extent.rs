@@ -8,36 +8,31 @@ use crate::journal::append::SlotEffects;
 use crate::maps::borrowing::{Borrowers, Released};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::view::{OldExtent, View};
-use crate::ops::extents::ExtentContent;
+
 use crate::ops::placement::{PlaceId, Placed};
+use crate::ops::read::ExtentContent;
 use crate::space::slots::Slot;
 use crate::{Error, Lsn};
 use bytes::Bytes;
+use quoin_types::extent::{ExtentInfo, Loss};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
 
 impl Engine {
     /// Replaces an extent by a peer's, except for the blocks in `keep_blocks`, which were written live since the join
-    /// (rule S1). `data` contains the blocks that are not in `zero_mask`, in order; those to keep are skipped. The
-    /// version becomes the given one or, if any block is kept, the higher of both. If blocks are kept and everything is
-    /// zeros, it is at least the replica's position, because a live trim may have left no entry. Version zero with only
-    /// zeros makes the extent untouched again. With no block to keep, this also replaces a damaged entry. May use the
-    /// reserve (W5).
-    #[expect(clippy::too_many_arguments, reason = "an extent has that many parts")]
+    /// (rule S1) or which the peer has lost. The version becomes the given one or, if any block is kept, the higher of both. If
+    /// blocks are kept and everything is zeros, it is at least the replica's position, because a live trim may have left no
+    /// entry. Version zero with only zeros makes the extent untouched again. With no block to keep, this also replaces a
+    /// damaged entry. May use the reserve (W5).
     pub fn put_extent(
         &mut self,
         id: ReplicaId,
-        extent: ExtentIndex,
-        version: Version,
+        content: ExtentContent,
         keep_blocks: u16,
-        checksums: &[u32; 16],
-        zero_mask: u16,
-        data: Bytes,
     ) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
-        self.check_extent(id, extent)?;
-        if data.len() != zero_mask.count_zeros() as usize * BLOCK {
-            return Err(Error::Misaligned { what: "the extent's data" });
-        }
+        self.check_content(id, &content, keep_blocks)?;
+        let (info, absent) = (content.info(), content.absent());
+        let ExtentContent { extent, version, data, .. } = content;
         self.check_record(record::HEADER_BYTES + 2 * record::CHANGE_BYTES + data.len())?;
         let old = match keep_blocks {
             0 => self.replaced_extent(id, extent, version)?,
@@ -45,20 +40,34 @@ impl Engine {
         };
         // No block that is kept is newer than the position. A higher version is left from a discarded write.
         let position = self.replica_ref(id)?.live.position;
-        let own = Entry { version: old.entry.version.min(position), ..old.entry };
-        let mut entry = merge(own, version, keep_blocks, checksums, zero_mask);
+        let own_version = old.entry.info().known_version().map_or(position, |own| own.min(position));
+        let mut entry = merge(Entry { version: own_version, ..old.entry }, &info, keep_blocks);
         if keep_blocks != 0 && entry.zero_mask == ALL_ZERO {
             entry.version = entry.version.max(position);
         }
         self.prepare_maps(id, std::iter::once((extent, &old)))?;
         let effects = self.slot_for(&old, &mut entry)?;
-        let taken = entry.slot.map(|slot| taken_runs(slot, keep_blocks, zero_mask, data));
+        let taken = entry.slot.map(|slot| taken_runs(slot, keep_blocks, absent, data));
         let (mask, runs) = taken.unwrap_or_default();
         let mut changes = Vec::from_iter(self.kept_change(id, extent, &old));
         changes.push(self.partial_change(id, extent, &old, entry, mask));
         let new_slot = entry.slot.filter(|_| effects.taken > 0);
         self.append(id, None, Body::Extents { changes, runs }, effects)
             .inspect_err(|_| self.space.put_back(new_slot))
+    }
+
+    fn check_content(&self, id: ReplicaId, content: &ExtentContent, keep_blocks: u16) -> Result<(), Error> {
+        self.check_extent(id, content.extent)?;
+        if content.data.len() != content.absent().count_zeros() as usize * BLOCK
+            || !content.loss.fits(content.zero_mask)
+        {
+            return Err(Error::Misaligned { what: "the extent's data" });
+        }
+        if content.loss.blocks & !keep_blocks == 0 {
+            Ok(())
+        } else {
+            self.check_may_record_loss(id, content.extent)
+        }
     }
 
     /// Refuses an extent beyond the end of the segment. A peer may have one already, while the volume grows.
@@ -69,7 +78,7 @@ impl Engine {
         Ok(())
     }
 
-    /// As [`Engine::put_extent`] with no block to keep, for data that is [placed](Engine::is_placed) already.
+    /// As [`Engine::put_extent`] with no block to keep and none lost, for data that is [placed](Engine::is_placed) already.
     pub fn put_placed_extent(
         &mut self,
         id: ReplicaId,
@@ -102,7 +111,8 @@ impl Engine {
         self.ensure_healthy()?;
         let old = self.replaced_extent(id, extent, version)?;
         self.prepare_maps(id, std::iter::once((extent, &old)))?;
-        let mut entry = merge(old.entry, version, 0, checksums, zero_mask);
+        let info = ExtentInfo { version, zero_mask, checksums: *checksums, loss: Loss::NONE };
+        let mut entry = merge(old.entry, &info, 0);
         entry.slot = Some(placed.slot);
         let effects = SlotEffects { taken: 1, freed: Vec::from_iter(old.freed()) };
         let mut changes = Vec::from_iter(self.kept_change(id, extent, &old));
@@ -139,18 +149,17 @@ impl Engine {
         content: &ExtentContent,
     ) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
-        let ExtentContent { extent, version, zero_mask, checksums, data } = content;
+        let ExtentContent { extent, version, data, .. } = content;
         let superseded = Error::Superseded { replica: id, extent: *extent };
         let Some((map, old)) = self.kept_for(self.map_of(id, View::Snapshot(snapshot))?, *extent) else {
             return Err(superseded);
         };
-        if old.is_some_and(|old| !matches!(old, Cell::Entry(entry) if entry.version == *version)) {
+        let fits = |entry: Entry| entry.info().known_version().is_none_or(|own| own == *version);
+        if old.is_some_and(|old| !matches!(old, Cell::Entry(entry) if fits(entry))) {
             return Err(superseded);
         }
-        if data.len() != zero_mask.count_zeros() as usize * BLOCK {
-            return Err(Error::Misaligned { what: "the extent's data" });
-        }
-        let mut entry = merge(Entry::UNTOUCHED, *version, 0, checksums, *zero_mask);
+        self.check_content(id, content, 0)?;
+        let mut entry = merge(Entry::UNTOUCHED, &content.info(), 0);
         let borrowers = Borrowers::of(self.replica_ref(id)?, map.layer, extent.0 / CHUNK_ENTRIES);
         let Released { heir, freed } = self.release(&borrowers, *extent, old.unwrap_or(Cell::Lost));
         let mut effects = SlotEffects { taken: 0, freed: Vec::from_iter(freed) };
@@ -158,7 +167,7 @@ impl Engine {
             entry.slot = self.space.take(1, &mut self.statistics)?.first().copied();
             effects.taken = 1;
         }
-        let taken = entry.slot.map(|slot| taken_runs(slot, 0, *zero_mask, data.clone()));
+        let taken = entry.slot.map(|slot| taken_runs(slot, 0, content.absent(), data.clone()));
         let (mask, runs) = taken.unwrap_or_default();
         let change = ExtentChange { data_mask: mask, ..self.change(map, *extent, Cell::Entry(entry)) };
         let changes = [change].into_iter().chain(heir).collect();
@@ -176,15 +185,23 @@ impl Engine {
 }
 
 /// Combines the peer's blocks with our own ones that are to be kept.
-fn merge(own: Entry, version: Version, keep_blocks: u16, checksums: &[u32; 16], zero_mask: u16) -> Entry {
-    let version = if keep_blocks == 0 { version } else { version.max(own.version) };
+fn merge(own: Entry, theirs: &ExtentInfo, keep_blocks: u16) -> Entry {
+    let version = match theirs.known_version() {
+        _ if keep_blocks == 0 => theirs.version,
+        Some(version) => version.max(own.version),
+        None => own.version,
+    };
     let mut entry = Entry { slot: None, version, ..own };
     for block in (0..16).filter(|block| keep_blocks >> block & 1 == 0) {
-        match zero_mask >> block & 1 == 1 {
+        match theirs.zero_mask >> block & 1 == 1 {
             true => entry.set_zero(block),
-            false => entry.set_data(block, checksums[block as usize]),
+            false => entry.set_data(block, theirs.checksums[block as usize]),
         }
     }
+    entry.loss = match keep_blocks {
+        0 => theirs.loss,
+        _ => Loss::of(entry.loss.blocks | (theirs.loss.blocks & !keep_blocks)),
+    };
     entry
 }
 

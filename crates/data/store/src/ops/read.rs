@@ -1,7 +1,9 @@
 //! Reads. The owner plans them, and judges a mismatch. Any thread may wait for the device and verify the data.
 
+mod extent;
 mod window;
 
+pub use extent::{ExtentContent, ExtentOutcome, ExtentPlan};
 pub use window::ReadWindow;
 
 use crate::Error;
@@ -16,6 +18,7 @@ use crate::write_back::Blocks;
 use bytes::Bytes;
 use quoin_disk::{File, Outcome};
 use quoin_os::landing::{Chunk, Landing};
+use quoin_types::extent::ZERO_BLOCK_CHECKSUM;
 use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, ReplicaId, Version};
 use std::io;
@@ -26,8 +29,6 @@ use std::sync::Arc;
 /// kernel, only to request them again soon. A smaller read would keep many times its size from being used again, if a
 /// slow client does not fetch it.
 const LARGE_BYTES_MIN: usize = 512 * 1024;
-/// CRC-32 of a block of zeros.
-const ZERO_CHECKSUM: u32 = 0xC71C_0011;
 
 /// A planned read. It contains the data from the overlay. [`ReadPlan::try_cached`] or [`ReadPlan::run`] fetches the
 /// rest, on any thread. It may be dropped at any time.
@@ -56,7 +57,7 @@ struct Part {
 
 impl Part {
     fn checksum(&self, block: u32) -> u32 {
-        if self.entry.is_zero(block) { ZERO_CHECKSUM } else { self.entry.checksums[block as usize] }
+        if self.entry.is_zero(block) { ZERO_BLOCK_CHECKSUM } else { self.entry.checksums[block as usize] }
     }
 }
 
@@ -135,7 +136,7 @@ enum Progress {
     Fetched,
     /// With the checksum of each block.
     Verified(Vec<u32>),
-    /// This block of this part does not match its checksum.
+    /// This block of this part does not match its checksum, or is lost.
     Mismatch {
         part: usize,
         block: u32,
@@ -155,21 +156,13 @@ pub enum ReadOutcome {
     },
     /// The data has changed during the read. Run this plan instead.
     Retry(ReadPlan),
-    /// A block does not match its checksum, so the disk has damaged it.
+    /// A block does not match its checksum, so the disk has damaged it, or it is recorded as lost.
     Mismatch {
         /// The first such block.
         block: BlockIndex,
-        /// The version of its extent, which a repair must name (rule R3).
-        version: Version,
+        /// The version of its extent, which a repair must name (rule R3); `None` if it is unknown.
+        version: Option<Version>,
     },
-}
-
-/// The result of the verification.
-pub(crate) enum Verdict {
-    /// With the entry of the first extent.
-    Good(Bytes, Vec<u32>, Entry),
-    Retry(ReadPlan),
-    Mismatch(BlockIndex, Version),
 }
 
 impl ReadPlan {
@@ -270,7 +263,9 @@ impl ReadPlan {
             for block in part.blocks.clone() {
                 let is_zero = part.entry.is_zero(block);
                 let expected = part.checksum(block);
-                if !is_zero && crc32fast::hash(&data[start..start + BLOCK]) != expected {
+                if part.entry.is_lost(block)
+                    || (!is_zero && crc32fast::hash(&data[start..start + BLOCK]) != expected)
+                {
                     return Progress::Mismatch { part: index, block };
                 }
                 checksums.push(expected);
@@ -419,35 +414,32 @@ impl Engine {
     }
 
     /// Ends a read. Every block is verified against the checksum with which it was written.
-    pub fn finish_read(&mut self, plan: ReadPlan) -> Result<ReadOutcome, Error> {
-        Ok(match self.verify(plan)? {
-            Verdict::Good(data, checksums, _) => ReadOutcome::Data { data, checksums },
-            Verdict::Retry(plan) => ReadOutcome::Retry(plan),
-            Verdict::Mismatch(block, version) => ReadOutcome::Mismatch { block, version },
-        })
-    }
-
-    pub(crate) fn verify(&mut self, mut plan: ReadPlan) -> Result<Verdict, Error> {
+    pub fn finish_read(&mut self, mut plan: ReadPlan) -> Result<ReadOutcome, Error> {
         plan.run();
         match plan.state {
             Progress::Planned | Progress::Fetched => unreachable!("the plan has run"),
             Progress::Failed(error) => Err(Error::io("reading data")(error)),
-            Progress::Verified(checksums) => {
-                let first = plan.parts.first().map_or(Entry::UNTOUCHED, |part| part.entry);
-                Ok(Verdict::Good(plan.content.freeze(), checksums, first))
-            }
+            Progress::Verified(checksums) => Ok(ReadOutcome::Data { data: plan.content.freeze(), checksums }),
             Progress::Mismatch { part, block } => {
-                let Part { extent, entry, .. } = plan.parts[part];
-                if self.look_up(self.map_of(plan.id, plan.view)?, extent)? != entry {
-                    // R3: a block that was overwritten during the read is not damaged.
-                    self.statistics.read_retries += 1;
-                    let again = self.plan(plan.id, plan.view, plan.offset, plan.length, plan.compact)?;
-                    return Ok(Verdict::Retry(again));
+                if let Some(again) = self.plan_again_if_changed(&plan, part)? {
+                    return Ok(ReadOutcome::Retry(again));
                 }
-                self.statistics.mismatches += 1;
-                Ok(Verdict::Mismatch(BlockIndex(extent.first_block().0 + block), entry.version))
+                let Part { extent, entry, .. } = plan.parts[part];
+                let block = BlockIndex(extent.first_block().0 + block);
+                Ok(ReadOutcome::Mismatch { block, version: entry.info().known_version() })
             }
         }
+    }
+
+    /// Judges a mismatch in a part. R3: a block that was overwritten during the read is not damaged.
+    fn plan_again_if_changed(&mut self, plan: &ReadPlan, part: usize) -> Result<Option<ReadPlan>, Error> {
+        let Part { extent, entry, .. } = plan.parts[part];
+        if self.look_up(self.map_of(plan.id, plan.view)?, extent)? == entry {
+            self.statistics.mismatches += 1;
+            return Ok(None);
+        }
+        self.statistics.read_retries += 1;
+        self.plan(plan.id, plan.view, plan.offset, plan.length, plan.compact).map(Some)
     }
 }
 
@@ -455,6 +447,6 @@ impl Engine {
 mod tests {
     #[test]
     fn the_checksum_of_zeros() {
-        assert_eq!(super::ZERO_CHECKSUM, crc32fast::hash(&[0; 4096]));
+        assert_eq!(super::ZERO_BLOCK_CHECKSUM, crc32fast::hash(&[0; 4096]));
     }
 }

@@ -2,17 +2,20 @@
 //!
 //! It only finds damage. [`Engine::put_extent`] and [`Engine::repair_snapshot`] repair it (rule R3).
 
+use crate::Error;
 use crate::apply::work::runs_of;
 use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
+use crate::maps::view::View;
 use crate::space::retired::ReadGuard;
 use crate::space::slots::Slot;
 use crate::write_back::Blocks;
 use quoin_types::{BlockIndex, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// How many chunks of a layer are read into the page cache ahead of a step: 768 KiB.
@@ -74,6 +77,8 @@ pub struct ScrubJob {
 /// The result of a step.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScrubReport {
+    /// Whether the device has failed most extents as a whole. That is a disk that cannot be read, rather than bad sectors.
+    pub is_mostly_unreadable: bool,
     /// The number of extents checked.
     pub extents: u64,
     /// Bytes of maps and data checked.
@@ -91,7 +96,7 @@ pub struct ScrubReport {
 pub enum Harm {
     /// Its map entry does not match its checksum, so its content is unknown.
     Entry,
-    /// This block (of the segment) does not match its checksum.
+    /// This block (of the segment) does not match its checksum, or is recorded as lost.
     Block(BlockIndex),
     /// The device cannot read its data.
     Unreadable,
@@ -155,10 +160,24 @@ impl ScrubJob {
     /// Verifies the data. What write-back has written is read from the device, not only from the page cache.
     pub fn run(&mut self) {
         self.ahead.take().iter().for_each(MapRead::run);
+        let with_data = self.extents.iter().filter(|(.., entry)| entry.slot.is_some()).count();
+        let mut unreadable = 0;
         for (map, extent, entry) in std::mem::take(&mut self.extents) {
-            self.suspects.extend(harm_of(&self.data, extent, &entry).map(|harm| (map, extent, entry, harm)));
+            let Some(harm) = harm_of(&self.data, extent, &entry) else { continue };
+            unreadable += usize::from(harm == Harm::Unreadable && !has_readable_end(&self.data, &entry));
+            self.suspects.push((map, extent, entry, harm));
         }
+        self.report.is_mostly_unreadable |= 2 * unreadable > with_data;
     }
+}
+
+/// Whether the first or the last block of an extent's slot can be read, whatever it holds. A failing device is slow, so
+/// the others are not tried.
+fn has_readable_end(data: &Blocks, entry: &Entry) -> bool {
+    let Some(start) = entry.slot.map(Slot::byte_offset) else { return true };
+    [start, start + EXTENT_BYTES - BLOCK as u64]
+        .into_iter()
+        .any(|at| data.file().read_at(&mut [0; BLOCK], at).is_ok())
 }
 
 fn harm_of(data: &Blocks, extent: ExtentIndex, entry: &Entry) -> Option<Harm> {
@@ -178,6 +197,9 @@ pub(crate) fn harm_of_blocks(
     slot: Slot,
     mask: u16,
 ) -> Option<Harm> {
+    if let Some(block) = runs_of(mask & entry.loss.blocks).flatten().next() {
+        return Some(Harm::Block(BlockIndex(extent.first_block().0 + block)));
+    }
     runs_of(mask).find_map(|blocks| {
         let mut buffer = vec![0; blocks.len() * BLOCK];
         if data.read_at(&mut buffer, slot.byte_offset() + u64::from(blocks.start) * BLOCK as u64).is_err() {
@@ -193,15 +215,7 @@ pub(crate) fn harm_of_blocks(
 impl Engine {
     /// Plans the next step: extents of about `budget_bytes` of map and data together. `None` at the end of a lap.
     pub fn start_scrub(&mut self, scrub: &mut Scrub, budget_bytes: u64) -> Option<ScrubJob> {
-        let mut job = ScrubJob {
-            data: self.write_back.blocks.clone(),
-            _guard: self.space.read_guard(),
-            extents: Vec::new(),
-            found: Vec::new(),
-            suspects: Vec::new(),
-            ahead: None,
-            report: ScrubReport::default(),
-        };
+        let mut job = self.empty_scrub_job();
         let mut ids: Vec<ReplicaId> =
             self.replicas().map(|(id, _)| id).filter(|id| *id >= scrub.replica).collect();
         ids.sort_unstable();
@@ -219,6 +233,40 @@ impl Engine {
         }
         *scrub = Scrub { laps: scrub.laps + 1, ..Scrub::default() };
         None
+    }
+
+    /// Plans a step over those of these extents that a view has entries of its own for. It shares the others with a newer
+    /// view.
+    pub fn start_scrub_of(&self, id: ReplicaId, view: View, extents: Range<u32>) -> Result<ScrubJob, Error> {
+        let (replica, mut job) = (self.replica_ref(id)?, self.empty_scrub_job());
+        let layers = self.own_layers(id, view)?;
+        for extent in (extents.start..extents.end.min(replica.map.extents())).map(ExtentIndex) {
+            let holder = layers.iter().find(|(_, map)| map.holds(extent));
+            let (layer, is_pending) = match holder {
+                Some((layer, map)) => (*layer, map.is_pending(extent)),
+                None if view == View::Live => (Layer::LIVE, replica.overlay.has(extent)),
+                None => continue,
+            };
+            let map = MapId { replica: id, layer };
+            match self.look_up(map, extent) {
+                _ if is_pending => job.skip(),
+                Ok(entry) => job.add(map, extent, entry),
+                Err(_) => job.add_damaged(map, extent),
+            }
+        }
+        Ok(job)
+    }
+
+    fn empty_scrub_job(&self) -> ScrubJob {
+        ScrubJob {
+            data: self.write_back.blocks.clone(),
+            _guard: self.space.read_guard(),
+            extents: Vec::new(),
+            found: Vec::new(),
+            suspects: Vec::new(),
+            ahead: None,
+            report: ScrubReport::default(),
+        }
     }
 
     /// Adds extents of one replica; `false` if the budget is used up before its end.
@@ -300,7 +348,7 @@ impl Engine {
             }
         }
         for (map, extent, entry, harm) in suspects {
-            match self.damage(map, extent, Some(entry.version), harm) {
+            match self.damage(map, extent, entry.info().known_version(), harm) {
                 Some(damage) if self.is_still(map, extent, entry) => report.damaged.push(damage),
                 _ => report.skipped += 1,
             }

@@ -171,14 +171,14 @@ impl Engine {
                 Some(placed) => (placed.mask, data),
                 None => stored(&blocks, data),
             };
-            let mut entry = old.entry;
+            let mut entry = old.entry.changed_by(seq);
             for (block, checksum) in blocks.zip(checksums.by_ref()) {
                 match mask >> block & 1 == 1 {
                     true => entry.set_data(block, *checksum),
                     false => entry.set_zero(block),
                 }
             }
-            entry.version = entry.version.max(seq);
+
             let new_slot = match placed {
                 Some(placed) => Some(placed.slot),
                 None if wants_slot(&old) => new_slots.next(),

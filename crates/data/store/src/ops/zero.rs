@@ -163,7 +163,7 @@ impl Engine {
                 true => self.replaced_extent(id, extent, seq)?,
                 false => self.old_extent(id, extent, seq)?,
             };
-            let mut entry = Entry { version: old.entry.version.max(seq), ..old.entry };
+            let mut entry = old.entry.changed_by(seq);
             blocks.for_each(|block| entry.set_zero(block));
             edits.push((extent, old, entry));
         }

@@ -236,6 +236,7 @@ impl Engine {
             summaries: SummaryFiles::new(dir.clone(), salt),
             survey: None,
             device,
+            losses: Vec::new(),
             statistics: Statistics::default(),
             data,
             identity,

@@ -59,6 +59,7 @@ impl Engine {
             replica.map.file().clone().scan(chunks, ExtentIndex::ZERO, |extent, entry| {
                 if let Some(entry) = entry {
                     replica.map.note(extent, entry.version, entry.slot.is_some());
+                    opened.damaged.extend(entry.loss.is_some().then_some((id, extent)));
                     claimed = claims.add(&mut self.space, replica, extent, &Cell::Entry(entry));
                 } else {
                     replica.map.note_damaged(extent);

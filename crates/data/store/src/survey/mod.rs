@@ -88,8 +88,8 @@ impl Engine {
         read.if_any()
     }
 
-    /// Takes the next step of the survey, in well under a millisecond, and returns the damaged entries of live maps that it
-    /// has found. Call it while there are steps, and let clients go first.
+    /// Takes the next step of the survey, in well under a millisecond, and returns the extents of live maps whose entry
+    /// is damaged or has lost blocks. Call it while there are steps, and let clients go first.
     pub fn survey(&mut self) -> Result<Vec<(ReplicaId, ExtentIndex)>, Error> {
         self.ensure_healthy()?;
         let mut damaged = Vec::new();

@@ -97,6 +97,7 @@ impl Reading<'_> {
                 damaged.push((replica.id, extent));
                 continue;
             };
+            damaged.extend(entry.loss.is_some().then_some((replica.id, extent)));
             if entry.version > bound || !ledger.in_map(replica, &Cell::Entry(entry), slots) {
                 return Err(mismatch(MapId::live(replica.id), extent));
             }

@@ -180,8 +180,8 @@ fn damage_in_a_lent_block_is_found_and_repaired_in_every_state_that_has_it() {
     use_free_slots(&mut engine);
     assert_eq!((scrub(&mut engine), read(&mut engine, ONE, 0, 9)), (vec![0, 2], after(2)[..9].to_vec()));
     engine.repair_snapshot(ONE, SnapshotId(2), &good[1]).unwrap();
-    let ExtentContent { extent, version, zero_mask, checksums, data } = good[2].clone();
-    engine.put_extent(ONE, extent, version, 0, &checksums, zero_mask, data).unwrap();
+
+    engine.put_extent(ONE, good[2].clone(), 0).unwrap();
     use_free_slots(&mut engine);
     assert_eq!((scrub(&mut engine), used_extents(&engine)), (vec![], 3));
     assert_line(&mut engine, 2);

@@ -39,7 +39,7 @@ fn a_disk_is_refused_by_name() {
     let file = dir.open("superblock", OpenMode::Existing).unwrap();
     let mut version = [0];
     file.read_at(&mut version, 8).unwrap();
-    for other in [1, 5] {
+    for other in [1, 6] {
         file.write_at(&[other], 8).unwrap();
         let found = u32::from(other);
         let opened = try_open(Arc::new(dir.clone()), 1);
@@ -525,7 +525,7 @@ fn a_full_disk_stays_healthy_and_comes_back() {
     let (sums, data) = blocks(&[8]);
     let mut checksums = [0; 16];
     checksums[0] = sums[0];
-    let pulled = engine.put_extent(ONE, ExtentIndex(40), Seq(30), 0, &checksums, !1, data);
+    let pulled = engine.put_extent(ONE, extent_of(ExtentIndex(40), Seq(30), checksums, !1, data), 0);
     assert!(matches!(pulled, Err(Error::NoSpace)), "half of the reserve is not for pulls");
     write(&mut engine, ONE, 31, 30 * 16, &[31]).unwrap();
     write(&mut engine, ONE, 32, 31 * 16, &[32]).unwrap();
@@ -562,7 +562,7 @@ fn bit_rot_in_data_is_found_and_repaired() {
     let (sums, data) = blocks(&[2]);
     let mut checksums = [0; 16];
     checksums[1] = sums[0];
-    engine.put_extent(ONE, ExtentIndex(0), Seq(1), !2, &checksums, !2, data).unwrap();
+    engine.put_extent(ONE, extent_of(ExtentIndex(0), Seq(1), checksums, !2, data), !2).unwrap();
     assert_eq!(read(&mut engine, ONE, 0, 3), [1, 2, 3]);
     sync(&mut engine);
     assert_eq!(read(&mut engine, ONE, 0, 3), [1, 2, 3]);
@@ -589,7 +589,7 @@ fn bit_rot_in_a_map_is_named_not_served_and_repaired() {
     assert_eq!(read(&mut engine, ONE, 0, 16), [1; 16]);
     assert_eq!(read(&mut engine, ONE, 32, 16), [1; 16]);
     let (sums, data) = blocks(&[1; 16]);
-    engine.put_extent(ONE, ExtentIndex(1), Seq(1), 0, &sums.try_into().unwrap(), 0, data).unwrap();
+    engine.put_extent(ONE, extent_of(ExtentIndex(1), Seq(1), sums.try_into().unwrap(), 0, data), 0).unwrap();
     assert_eq!(read(&mut engine, ONE, 0, 48), [1; 48]);
     checkpoint(&mut engine);
     assert_eq!(engine.changed_since(ONE, View::Live, Seq(0), ExtentIndex(0), 10).unwrap().len(), 3);

@@ -19,7 +19,9 @@ fn disk_with_snapshot() -> (MemDir, Engine) {
 
 fn put(engine: &mut Engine, version: u64, keep: u16, value: u64) -> Result<(), Error> {
     let (sums, data) = blocks(&[value; 16]);
-    engine.put_extent(ONE, ExtentIndex(0), Seq(version), keep, &sums.try_into().unwrap(), 0, data).map(drop)
+    engine
+        .put_extent(ONE, extent_of(ExtentIndex(0), Seq(version), sums.try_into().unwrap(), 0, data), keep)
+        .map(drop)
 }
 
 #[test]

@@ -181,8 +181,8 @@ fn resync_also_changes_snapshots_that_are_not_older() {
     snapshot(&mut engine, 1, 10);
     let (sums, data) = blocks(&[7; 16]);
     let sums = sums.try_into().unwrap();
-    engine.put_extent(ONE, ExtentIndex(0), Seq(9), 0, &sums, 0, data.clone()).unwrap();
-    engine.put_extent(ONE, ExtentIndex(1), Seq(11), 0, &sums, 0, data).unwrap();
+    engine.put_extent(ONE, extent_of(ExtentIndex(0), Seq(9), sums, 0, data.clone()), 0).unwrap();
+    engine.put_extent(ONE, extent_of(ExtentIndex(1), Seq(11), sums, 0, data), 0).unwrap();
     assert_eq!(read_view(&mut engine, S1, 0, 32), [vec![7; 16], vec![1; 16]].concat());
     assert_eq!(read_view(&mut engine, View::Live, 0, 32), [7; 32]);
     checkpoint(&mut engine);
@@ -341,7 +341,7 @@ fn lap(engine: &mut Engine) -> Vec<Damage> {
 fn content(extent: u32, version: u64, value: u64) -> ExtentContent {
     let (sums, data) = blocks(&[value; 16]);
     let checksums = sums.try_into().unwrap();
-    ExtentContent { extent: ExtentIndex(extent), version: Seq(version), zero_mask: 0, checksums, data }
+    extent_of(ExtentIndex(extent), Seq(version), checksums, 0, data)
 }
 
 /// Start and scrub find and name a damaged entry of a layer. It is never read as something else, not even after folds,

@@ -13,6 +13,7 @@ mod large_reads;
 mod layer_rules;
 mod layers;
 mod limits;
+mod lost_blocks;
 mod lost_writes;
 mod offline;
 mod placed;

@@ -207,7 +207,10 @@ fn space_promised_to_clients_is_left_to_them() {
     let (sums, data) = blocks(&[8]);
     let mut checksums = [0; 16];
     checksums[0] = sums[0];
-    while engine.put_extent(ONE, ExtentIndex(100 + pulled), Seq(8), 0, &checksums, !1, data.clone()).is_ok() {
+    while engine
+        .put_extent(ONE, extent_of(ExtentIndex(100 + pulled), Seq(8), checksums, !1, data.clone()), 0)
+        .is_ok()
+    {
         pulled += 1;
     }
     assert!(pulled <= 4, "{pulled}");
@@ -336,7 +339,7 @@ fn a_change_that_is_refused_for_lack_of_a_checkpoint_leaves_nothing_behind() {
     expect_refused("write", &|engine| engine.write(ONE, Seq(3), EXTENT, &checksums, data.clone()));
     expect_refused("zero", &|engine| engine.zero(ONE, Seq(3), 0, BLOCK as u64));
     expect_refused("pull", &|engine| {
-        engine.put_extent(ONE, ExtentIndex(2), Seq(3), 0, &extent_checksums, !1, data.clone())
+        engine.put_extent(ONE, extent_of(ExtentIndex(2), Seq(3), extent_checksums, !1, data.clone()), 0)
     });
     dir.heal();
     engine.create_replica(new, EXTENT, Bytes::new()).unwrap();

@@ -80,7 +80,11 @@ fn damage_is_named_and_can_be_repaired() {
     for (id, extent, version, value) in [(ONE, 2, 5, 4), (TWO, 3, 3, 13)] {
         let (sums, data) = blocks(&[value; 16]);
         engine
-            .put_extent(id, ExtentIndex(extent), Seq(version), 0, &sums.try_into().unwrap(), 0, data)
+            .put_extent(
+                id,
+                extent_of(ExtentIndex(extent), Seq(version), sums.try_into().unwrap(), 0, data),
+                0,
+            )
             .unwrap();
     }
     checkpoint(&mut engine);

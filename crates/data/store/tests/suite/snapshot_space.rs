@@ -51,7 +51,9 @@ fn run(ops: &[Op]) -> (MemDir, Engine) {
                 let (extent, version) =
                     (ExtentIndex(EXTENTS[extent] as u32), Seq(seq.saturating_sub(age).max(1)));
                 let (sums, data) = blocks(&[seq; 16]);
-                engine.put_extent(ONE, extent, version, 0, &sums.try_into().unwrap(), 0, data).unwrap();
+                engine
+                    .put_extent(ONE, extent_of(extent, version, sums.try_into().unwrap(), 0, data), 0)
+                    .unwrap();
             }
             Op::Snapshot => drop(engine.create_snapshot(ONE, SnapshotId(seq), Seq(seq)).unwrap()),
             Op::Delete(index) => {

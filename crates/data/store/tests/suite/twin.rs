@@ -441,12 +441,8 @@ impl World {
         let free = self.engine.space().free_bytes;
         let put = self.engine.put_extent(
             ReplicaId(id),
-            ExtentIndex(extent),
-            Seq(version),
+            extent_of(ExtentIndex(extent), Seq(version), checksums, zero_mask, data),
             keep,
-            &checksums,
-            zero_mask,
-            data,
         );
         let Some(replica) = self.twin.get(&id) else {
             assert!(put.is_err());

@@ -79,7 +79,7 @@ fn s3_a_live_trim_is_not_undone_by_an_older_pull() {
     assert_eq!(changed(&engine, View::Live, 0), []);
     let (sums, data) = blocks(&[7; 16]);
     let sums: [u32; 16] = sums.try_into().unwrap();
-    engine.put_extent(ONE, ExtentIndex(3), Seq(5), u16::MAX, &sums, 0, data).unwrap();
+    engine.put_extent(ONE, extent_of(ExtentIndex(3), Seq(5), sums, 0, data), u16::MAX).unwrap();
     assert_eq!(read(&mut engine, ONE, 48, 16), [0; 16]);
     assert_eq!(changed(&engine, View::Live, 0), [(3, 20)]);
 }
@@ -89,7 +89,7 @@ fn s3_a_live_trim_is_not_undone_by_an_older_pull() {
 #[test]
 fn s3_an_extent_pulled_ahead_keeps_its_version() {
     let (_, mut engine) = disk_of(64 * EXTENT);
-    engine.put_extent(ONE, ExtentIndex(0), Seq(9), 0, &[0; 16], u16::MAX, Bytes::new()).unwrap();
+    engine.put_extent(ONE, extent_of(ExtentIndex(0), Seq(9), [0; 16], u16::MAX, Bytes::new()), 0).unwrap();
     write(&mut engine, ONE, 6, 3, &[6]).unwrap();
     engine.zero(ONE, Seq(7), 3 * BLOCK as u64, BLOCK as u64).unwrap();
     engine.zero(ONE, Seq(9), 0, EXTENT).unwrap();

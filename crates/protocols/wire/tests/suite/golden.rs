@@ -239,6 +239,7 @@ fn a_fetch_from_a_snapshot() {
         },
         extent: ExtentIndex(0x0506),
         view: Some(SnapshotId(0x0607)),
+        knows_loss: false,
     };
     expect(&Message::Fetch(fetch), include_str!("golden/fetch.hex"), 0);
 }

@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use quoin_types::block::{BlockRun, BlockState};
+use quoin_types::extent::Loss;
 use quoin_types::*;
 use quoin_wire::*;
 use std::time::Duration;
@@ -222,15 +223,43 @@ fn io_messages() -> impl Strategy<Value = Message> {
 }
 
 fn fetched() -> impl Strategy<Value = FetchedExtent> {
-    (seq(), seq(), any::<u16>(), any::<[u32; 16]>()).prop_map(|(position, version, zero_mask, checksums)| {
-        let data = vec![7; zero_mask.count_zeros() as usize * BLOCK_BYTES as usize].into();
-        FetchedExtent { position, version, zero_mask, checksums, data }
-    })
+    let loss = prop_oneof![Just(Loss::NONE), any::<u16>().prop_map(Loss::of), Just(Loss::ALL)];
+    (seq(), seq(), any::<u16>(), any::<[u32; 16]>(), loss).prop_map(
+        |(position, version, zeros, checksums, loss)| {
+            let data = vec![7; (zeros | loss.blocks).count_zeros() as usize * BLOCK_BYTES as usize].into();
+            FetchedExtent { position, version, zero_mask: zeros & !loss.blocks, checksums, loss, data }
+        },
+    )
+}
+
+fn compare_messages() -> impl Strategy<Value = Message> {
+    let view = || proptest::option::of(any::<u64>().prop_map(SnapshotId));
+    let extent = || any::<u32>().prop_map(ExtentIndex);
+    let digest = || {
+        (proptest::option::of(seq()), any::<u64>()).prop_map(|(version, content)| Digest { version, content })
+    };
+    let question = prop::sample::select(vec![Question::Summary, Question::SummaryAndData, Question::Extents]);
+    let compared = (vec(digest(), 0..9), extent(), any::<u32>())
+        .prop_map(|(digests, next, damaged)| Compared { digests, next, damaged });
+    prop_oneof![
+        (any::<u64>(), replica(), epoch(), seq(), view(), extent(), 1_u32..=64, question).prop_map(
+            |(id, replica, epoch, at, view, first, count, question)| {
+                Message::Compare(Compare { id, replica, epoch, at, view, first, count, question })
+            }
+        ),
+        (any::<u64>(), replica(), proptest::result::maybe_ok(compared, refusal()))
+            .prop_map(|(id, replica, result)| Message::CompareReply(CompareReply { id, replica, result })),
+        (replica(), epoch(), view(), extent(), digest()).prop_map(
+            |(replica, epoch, view, extent, digest)| {
+                Message::Distrust(Distrust { replica, epoch, view, extent, digest })
+            }
+        ),
+    ]
 }
 
 fn resync_messages() -> impl Strategy<Value = Message> {
     let mode = prop::sample::select(vec![ResyncMode::Join, ResyncMode::Round]);
-    let order = (replica(), epoch(), mode, point(), history(), seq(), any::<bool>(), source());
+    let order = (replica(), epoch(), mode, point(), history(), seq(), any::<(bool, bool)>(), source());
     let state = prop_oneof![
         Just(ResyncState::Running),
         Just(ResyncState::Complete),
@@ -256,9 +285,21 @@ fn resync_messages() -> impl Strategy<Value = Message> {
     };
     let extents = || vec(any::<u32>().prop_map(ExtentIndex), 0..9);
     prop_oneof![
-        order.prop_map(|(replica, epoch, mode, common, history, join_at, source_mixed, source)| {
-            Message::Resync(Resync { replica, epoch, mode, common, history, join_at, source_mixed, source })
-        }),
+        order.prop_map(
+            |(replica, epoch, mode, common, history, join_at, (source_mixed, accepts_loss), source)| {
+                Message::Resync(Resync {
+                    replica,
+                    epoch,
+                    mode,
+                    common,
+                    history,
+                    join_at,
+                    source_mixed,
+                    source,
+                    accepts_loss,
+                })
+            }
+        ),
         (replica(), epoch(), any::<(u64, u64)>(), state).prop_map(|(replica, epoch, bytes, state)| {
             Message::ResyncReport(ResyncReport {
                 replica,
@@ -288,9 +329,9 @@ fn resync_messages() -> impl Strategy<Value = Message> {
         }),
         (replica(), proptest::result::maybe_ok((seq(), extents()), refusal()))
             .prop_map(|(replica, result)| Message::ListReply(ListReply { replica, result })),
-        (pull_header(), any::<u32>(), view()).prop_map(|(header, extent, view)| {
+        (pull_header(), any::<(u32, bool)>(), view()).prop_map(|(header, (extent, knows_loss), view)| {
             let extent = ExtentIndex(extent);
-            Message::Fetch(Fetch { header, extent, view })
+            Message::Fetch(Fetch { header, extent, view, knows_loss })
         }),
         (replica(), any::<u32>(), proptest::result::maybe_ok(fetched(), refusal())).prop_map(
             |(replica, extent, result)| Message::FetchReply(FetchReply {
@@ -358,7 +399,14 @@ fn reader_messages() -> impl Strategy<Value = Message> {
 }
 
 fn message() -> impl Strategy<Value = Message> {
-    prop_oneof![session_messages(), attach_messages(), io_messages(), resync_messages(), reader_messages()]
+    prop_oneof![
+        session_messages(),
+        attach_messages(),
+        io_messages(),
+        resync_messages(),
+        reader_messages(),
+        compare_messages()
+    ]
 }
 
 fn frame(message: &Message) -> BytesMut {
@@ -492,12 +540,17 @@ proptest! {
 
     /// Meta that ends early is an error, wherever it ends.
     #[test]
-    fn a_truncated_message_is_short(message in prop_oneof![session_messages(), attach_messages(), resync_messages(), reader_messages()]) {
+    fn a_truncated_message_is_short(message in prop_oneof![session_messages(), attach_messages(), resync_messages(), reader_messages(), compare_messages()]) {
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);
         // A field that a later version added may be missing.
         let added = match &message {
             Message::HelloReply(_) => 2,
+            Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.version_bound.is_some() => 8,
+            Message::StartEpoch(start) if start.skips > 0 => 8,
+            Message::Resync(order) => usize::from(order.accepts_loss),
+            Message::Fetch(fetch) => usize::from(fetch.knows_loss),
+            Message::FetchReply(FetchReply { result: Ok(fetched), .. }) if fetched.loss.is_some() => 3,
             Message::BlockStatus(_) | Message::HeartbeatReply(_) => 1,
             Message::Damaged(Damaged { snapshot, .. }) | Message::Repair(Repair { snapshot, .. }) => {
                 snapshot.map_or(1, |_| 9)
@@ -516,8 +569,13 @@ proptest! {
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);
         let mut meta = bytes[HEADER_BYTES..].to_vec();
-        // Absent times are left out only as long as nothing follows them.
+        // Absent fields are left out only as long as nothing follows them. Whoever adds one also sends a bound.
+        prop_assume!(!matches!(&message, Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.version_bound.is_none()));
         let absent = match &message {
+            Message::StartEpoch(start) if start.skips == 0 => 8,
+            Message::Resync(order) => usize::from(!order.accepts_loss),
+            Message::Fetch(fetch) => usize::from(!fetch.knows_loss),
+            Message::FetchReply(FetchReply { result: Ok(fetched), .. }) if !fetched.loss.is_some() => 3,
             Message::ReadReply(reply) | Message::ReadSnapshotReply(reply) => usize::from(reply.times.is_none()),
             Message::Positions(all) if all.replicas.iter().all(|one| one.times.is_none()) => all.replicas.len(),
             _ => 0,

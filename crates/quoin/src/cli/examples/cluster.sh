@@ -46,6 +46,9 @@ quoin snapshot export wal@tuesday --to wal.raw
 # Create a clone of a snapshot
 quoin volume create trial --from db@monday
 
+# Check that all copies of a volume are intact and equal
+quoin volume verify db
+
 # Make a clone independent of its source
 quoin volume flatten trial --wait
 

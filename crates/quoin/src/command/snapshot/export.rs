@@ -15,7 +15,8 @@ use quoin_api::v1::LocateRequest;
 use quoin_cipher::Cipher;
 use quoin_reader_shell::{Answer, Error, Found, Request, Snapshot, ranges};
 use quoin_types::block::BlockState;
-use std::collections::VecDeque;
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -39,6 +40,9 @@ pub(crate) struct ExportArgs {
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
+    /// Write zeros in place of blocks that are lost, and list those ranges
+    #[arg(long)]
+    skip_damaged: bool,
     /// How long to wait while no copy answers
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     #[arg(num_args = 0..=1, default_missing_value = "60s")]
@@ -61,14 +65,26 @@ pub(crate) async fn run(client: &Client, args: ExportArgs) -> Result<Report, Fai
     let (size_bytes, interrupted) = (snapshot.size_bytes(), quoin_service::shutdown::on_signal());
     let mut image = Image::create(&args.to, size_bytes, args.force)?;
     let bar = Progress::new(client.output, "{bar:30} {percent:>3} %, {msg}, {elapsed}");
-    let copied = interrupted.run_until_cancelled(copy(&mut snapshot, cipher.as_ref(), &mut image, bar)).await;
-    copied.ok_or_else(|| Failure::failed("the export was interrupted; no file was created"))??;
+    let copied = interrupted
+        .run_until_cancelled(copy(&mut snapshot, cipher.as_ref(), &mut image, args.skip_damaged, bar))
+        .await;
+    let lost = copied.ok_or_else(|| Failure::failed("the export was interrupted; no file was created"))??;
     let (data_bytes, file) = (image.finish()?, args.to.display().to_string());
-    let text = format!(
+    let mut text: String = lost
+        .iter()
+        .map(|range| format!("lost: {} bytes at byte {}\n", range.end - range.start, range.start))
+        .collect();
+    text += &format!(
         "exported {volume}@{name} to {file}: {}, with {} of data\n",
         Size(size_bytes),
         Size(data_bytes)
     );
+    let lost_bytes: u64 = lost.iter().map(|range| range.end - range.start).sum();
+    let lost = lost
+        .iter()
+        .map(|range| serde_json::json!({ "offset": range.start, "bytes": range.end - range.start }));
+    let damage = (lost_bytes > 0)
+        .then(|| serde_json::json!({ "lost_bytes": lost_bytes, "lost": Vec::from_iter(lost) }));
     let json = serde_json::json!({
         "volume": volume,
         "name": name,
@@ -76,31 +92,74 @@ pub(crate) async fn run(client: &Client, args: ExportArgs) -> Result<Report, Fai
         "file": file,
         "size_bytes": size_bytes,
         "data_bytes": data_bytes,
+        "damage": damage,
     });
-    Ok(Report::new(text, json))
+    if lost_bytes == 0 {
+        return Ok(Report::new(text, json));
+    }
+    Report::new(text, json).print(client.output)?;
+    Err(Failure::new(
+        Kind::Damaged,
+        format!("{file} has zeros in place of {} that are lost", Size(lost_bytes)),
+    )
+    .hint("check its filesystem before you use it; a backup may have the lost ranges"))
+}
+
+/// The reads in flight, and the blocks that no copy has.
+#[derive(Default)]
+struct Reads {
+    /// The length of each, by its offset.
+    open: BTreeMap<u64, u64>,
+    /// The ends of ranges, by their starts.
+    lost: BTreeMap<u64, u64>,
+}
+
+impl Reads {
+    fn submit(&mut self, snapshot: &mut Snapshot, offset: u64, length: u64) {
+        snapshot.submit(Request::Read { offset, length });
+        self.open.insert(offset, length);
+    }
+
+    /// Narrows a read that has met damage down to extents, and those to blocks.
+    fn failed(&mut self, snapshot: &mut Snapshot, offset: u64) {
+        let Some(length) = self.open.remove(&offset) else { return };
+        let end = offset + length;
+        if length <= BLOCK_BYTES {
+            return self.note_lost(offset..end);
+        }
+        let step = if length > EXTENT_BYTES { EXTENT_BYTES } else { BLOCK_BYTES };
+        (offset..end).step_by(step as usize).for_each(|at| self.submit(snapshot, at, step.min(end - at)));
+    }
+
+    fn note_lost(&mut self, Range { start, end }: Range<u64>) {
+        let end = self.lost.remove(&end).unwrap_or(end);
+        let before = self.lost.range(..start).next_back().filter(|(_, last)| **last == start);
+        self.lost.insert(before.map_or(start, |(first, _)| *first), end);
+    }
 }
 
 /// Reads only what has data. The next part of the map is fetched while the last reads of this one are in flight.
+/// Returns the ranges that were skipped.
 async fn copy(
     snapshot: &mut Snapshot,
     cipher: Option<&Cipher>,
     image: &mut Image,
+    may_skip: bool,
     mut bar: Progress,
-) -> Result<(), Failure> {
+) -> Result<Vec<Range<u64>>, Failure> {
     let size_bytes = snapshot.size_bytes();
     let mut unread = VecDeque::<Range<u64>>::new();
     let mut plain = vec![0; READ_BYTES as usize];
-    let (mut mapped_to, mut is_mapping, mut reads, mut read_bytes) = (0, false, 0, 0);
+    let (mut mapped_to, mut is_mapping, mut reads, mut read_bytes) = (0, false, Reads::default(), 0);
     loop {
-        while reads < READS_MAX
+        while reads.open.len() < READS_MAX
             && let Some(Range { start: offset, end }) = unread.pop_front()
         {
             let length = READ_BYTES.min(end - offset);
             if offset + length < end {
                 unread.push_front(offset + length..end);
             }
-            snapshot.submit(Request::Read { offset, length });
-            reads += 1;
+            reads.submit(snapshot, offset, length);
         }
         if unread.is_empty() && !is_mapping && mapped_to < size_bytes {
             snapshot.submit(Request::Status {
@@ -110,22 +169,30 @@ async fn copy(
             });
             is_mapping = true;
         }
-        if reads == 0 && !is_mapping {
-            return Ok(());
+        if reads.open.is_empty() && !is_mapping {
+            return Ok(reads.lost.into_iter().map(|(start, end)| start..end).collect());
         }
         let done = unread.front().map_or(mapped_to, |next| next.start);
         let Ok(answer) = tokio::time::timeout(QUIET_MAX, snapshot.next()).await else {
             bar.show(done, size_bytes, "waiting for a copy to answer".to_owned());
             continue;
         };
-        match answer.map_err(|error| failure(&error))? {
-            (offset, Answer::Status(runs) | Answer::Changes { runs, .. }) => {
+        match answer {
+            // The map is damaged here. Reads show what is left.
+            Err(Error::Damaged(offset)) if may_skip && is_mapping && offset == mapped_to => {
+                (mapped_to, is_mapping) = (size_bytes.min(offset + READ_BYTES), false);
+                unread.push_back(offset..mapped_to);
+            }
+            Err(Error::Damaged(offset)) if may_skip => reads.failed(snapshot, offset),
+            Err(error) => return Err(failure(&error)),
+            Ok((offset, Answer::Status(runs) | Answer::Changes { runs, .. })) => {
                 let (found, end) =
                     ranges(offset, &runs, |state| !matches!(state, BlockState::Hole | BlockState::Zero));
                 unread.extend(found);
                 (mapped_to, is_mapping) = (end, false);
             }
-            (mut offset, Answer::Read(pieces)) => {
+            Ok((mut offset, Answer::Read(pieces))) => {
+                reads.open.remove(&offset);
                 for piece in pieces {
                     let plain = &mut plain[..piece.len()];
                     if let Some(cipher) = cipher {
@@ -135,7 +202,6 @@ async fn copy(
                     offset += piece.len() as u64;
                     read_bytes += piece.len() as u64;
                 }
-                reads -= 1;
             }
         }
         bar.show(done, size_bytes, format!("{} read", Size(read_bytes)));
@@ -147,11 +213,26 @@ fn failure(error: &Error) -> Failure {
         Error::Deleted | Error::NoBase => {
             (Kind::NotFound, "`quoin snapshot list` shows the snapshots that exist")
         }
-        Error::Damaged(_) => (Kind::Failed, "`quoin status` shows whether a missing copy may be intact"),
+        Error::Damaged(_) => (
+            Kind::Failed,
+            "`quoin status` shows whether a missing copy may be intact; --skip-damaged exports the rest",
+        ),
         Error::Stalled(_) => (
             Kind::Unavailable,
             "`quoin status` shows which storage nodes are online; this machine must reach their addresses",
         ),
     };
     Failure::new(kind, format!("{error}; no file was created")).hint(hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_blocks_become_ranges_in_whatever_order_they_fail() {
+        let mut reads = Reads::default();
+        [3, 7, 1, 2].into_iter().for_each(|block| reads.note_lost(block..block + 1));
+        assert_eq!(reads.lost, [(1, 4), (7, 8)].into());
+    }
 }

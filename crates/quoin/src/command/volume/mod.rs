@@ -27,6 +27,7 @@ mod set_copies;
 mod show;
 pub(crate) mod size;
 mod spread;
+mod verify;
 pub(super) mod why_slow;
 
 use super::answer;
@@ -46,6 +47,8 @@ pub(crate) enum Command {
     Show(show::ShowArgs),
     /// Explain where a volume's requests spend their time, and what is to blame
     WhySlow(why_slow::WhySlowArgs),
+    /// Compare the copies of a volume and its snapshots, and check every block, even while it is in use
+    Verify(verify::VerifyArgs),
     /// Delete a volume and all its data
     Delete(delete::DeleteArgs),
     /// Grow a volume, even while it is in use
@@ -97,6 +100,7 @@ pub(super) async fn report(client: &Client, command: Command) -> Result<Report, 
         Command::List(args) => list::run(client, args).await,
         Command::Show(args) => show::run(client, args).await,
         Command::WhySlow(args) => why_slow::run(client, args).await,
+        Command::Verify(args) => verify::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
         Command::Resize(args) => resize::run(client, args).await,
         Command::Rename(args) => rename::run(client, args).await,

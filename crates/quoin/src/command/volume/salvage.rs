@@ -99,10 +99,13 @@ fn in_words(plan: &SalvagePlan) -> String {
         plan.sources.iter().flat_map(|source| &source.missing).map(String::as_str).collect();
     missing.sort_unstable();
     missing.dedup();
-    lines.push(format!(
-        "the copies on {} are abandoned, and will be overwritten if they come back",
-        missing.join(", ")
-    ));
+    lines.push(match missing.as_slice() {
+        [] => "the other copies are overwritten with that data".to_owned(),
+        _ => format!(
+            "the copies on {} are abandoned, and will be overwritten if they come back",
+            missing.join(", ")
+        ),
+    });
     if !plan.lost_snapshots.is_empty() {
         let names: Vec<&str> = plan.lost_snapshots.iter().map(|snapshot| snapshot.name.as_str()).collect();
         lines.push(format!("these snapshots are incomplete and will be deleted: {}", names.join(", ")));

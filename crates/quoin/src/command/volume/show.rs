@@ -6,7 +6,7 @@ use crate::command::node;
 use crate::failure::Failure;
 use crate::units::duration::human;
 use crate::units::size::Size;
-use crate::view::{Report, iscsi, json, lineage, lists, placement, status, table, words};
+use crate::view::{Report, damage, iscsi, json, lineage, lists, placement, status, table, words};
 use clap::Args;
 use quoin_api::v1::Volume;
 use std::collections::BTreeMap;
@@ -48,6 +48,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));
     let salvaged = volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms));
     fields.extend(salvaged.map(|time| ("salvaged", format!("{time}, lossy: earlier writes may be missing"))));
+    fields.extend(damage::compared(&volume).map(|words| ("compared", words)));
     fields.extend((!volume.labels.is_empty()).then(|| ("labels", placement::labels(&volume.labels))));
     fields.extend(placement::constraints(&volume, &nodes));
     fields.extend(status::change(&volume).map(|words| ("changing", words)));
@@ -62,6 +63,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     for line in status::copies(&volume, &names, paint) {
         writeln!(text, "  {line}").expect("writing to a String cannot fail");
     }
+    text.push_str(&damage::sections(&volume));
     text.push_str("placement\n");
     text.push_str(&placement::explain(&volume, &nodes));
     if let Some(registrations) = target.and_then(|target| target.registrations()) {

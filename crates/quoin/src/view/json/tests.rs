@@ -15,6 +15,7 @@ fn the_shape_of_a_volume() {
         keys(&json),
         [
             "attachment",
+            "comparison",
             "created",
             "csi_handle",
             "dependents",
@@ -27,6 +28,7 @@ fn the_shape_of_a_volume() {
             "labels",
             "limits",
             "local",
+            "lost",
             "min_replicas",
             "name",
             "on",

@@ -1,6 +1,6 @@
 //! Volumes, with their snapshots and copies.
 
-use crate::view::{iscsi, words};
+use crate::view::{damage, iscsi, words};
 use quoin_api::v1;
 use quoin_csi::VolumeHandle;
 use quoin_types::{WrappedKey, hex};
@@ -43,6 +43,8 @@ pub(crate) struct Volume {
     role: &'static str,
     retained: bool,
     dependents: Vec<Dependent>,
+    lost: Vec<damage::Range>,
+    comparison: Option<damage::Comparison>,
 }
 
 #[derive(Serialize)]
@@ -275,6 +277,8 @@ impl From<&v1::Volume> for Volume {
             role: words::role(volume),
             rolling_back: volume.rollback.is_some() || volume.source.is_some_and(|source| source.mark != 0),
             retained: volume.retained,
+            lost: damage::Range::lost(volume),
+            comparison: damage::Comparison::of(volume),
             dependents: volume
                 .dependents
                 .iter()

@@ -48,7 +48,7 @@ fn too_many_copies_for_one_answer_come_in_pages_and_the_status_stays_short() {
 
 #[test]
 fn managers_restart_from_snapshots_that_were_written_volume_by_volume() {
-    let mut fleet = start(Layout { checks_watches: false, ..USUAL });
+    let mut fleet = start(USUAL);
     for round in 1..=3 {
         create(&mut fleet, &format!("new-{round}"), 3, None).unwrap();
         fleet

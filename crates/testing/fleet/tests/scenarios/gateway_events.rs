@@ -4,7 +4,7 @@ use crate::*;
 use quoin_cluster::events::{Event, GATEWAY_EVENTS_MAX, GatewayEvent};
 use quoin_fleet::Life;
 
-const IDLE: Layout = Layout { nodes: 3, volumes: 0, attached: 0, checks_watches: false, ..USUAL };
+const IDLE: Layout = Layout { nodes: 3, volumes: 0, attached: 0, ..USUAL };
 
 /// The events about gateways, and all others.
 fn events(fleet: &Fleet) -> (Vec<Event>, Vec<Event>) {

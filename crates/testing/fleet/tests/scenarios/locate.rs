@@ -5,7 +5,7 @@ use quoin_cluster::RefusalKind;
 use quoin_fleet::Life;
 use quoin_types::{SnapshotId, VolumeId};
 
-const SMALL: Layout = Layout { nodes: 4, volumes: 1, attached: 1, checks_watches: false, ..USUAL };
+const SMALL: Layout = Layout { nodes: 4, volumes: 1, attached: 1, ..USUAL };
 
 fn take(fleet: &mut Fleet, name: &str, no_wait: bool) -> v1::LocateRequest {
     let request = v1::CreateSnapshotRequest { volume: "volume-1".to_owned(), name: name.to_owned(), no_wait };

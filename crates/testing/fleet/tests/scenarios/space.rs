@@ -2,7 +2,7 @@
 
 use crate::*;
 
-const ONE: Layout = Layout { nodes: 3, volumes: 1, attached: 1, checks_watches: false, ..USUAL };
+const ONE: Layout = Layout { nodes: 3, volumes: 1, attached: 1, ..USUAL };
 
 fn figures(used_bytes: u64, snapshots: &[(u64, u64)]) -> v1::VolumeSpace {
     let snapshot = |&(id, freed_bytes)| v1::SnapshotSpace { id, freed_bytes, changed_bytes: 2 * freed_bytes };

@@ -155,7 +155,7 @@ fn no_turn_is_taken_by_force_while_the_majority_is_away() {
 
 #[test]
 fn a_snapshot_delays_the_next_turn_but_not_for_ever() {
-    let mut fleet = sharing(Layout { checks_watches: false, ..LAYOUT });
+    let mut fleet = sharing(LAYOUT);
     fleet.gateways[0].is_watch_stalled = true;
     fleet
         .call(v1::CreateSnapshotRequest { volume: "vm".to_owned(), name: "s".to_owned(), no_wait: true })
@@ -198,7 +198,7 @@ fn a_fence_waits_for_the_holder_to_be_exclusive_and_does_not_disturb_it() {
 
 #[test]
 fn a_turn_that_its_gateway_never_learned_of_holds_up_no_fence() {
-    let mut fleet = sharing(Layout { checks_watches: false, ..LAYOUT });
+    let mut fleet = sharing(LAYOUT);
     fleet.gateways[1].is_watch_stalled = true;
     pass_to(&mut fleet, 2);
     fleet.call(fence_of(&fleet, "gateway-1")).unwrap();
@@ -229,7 +229,7 @@ fn one_request_fences_all_other_gateways_even_if_they_are_dead() {
 
 #[test]
 fn after_a_recovery_no_earlier_turn_completes_a_fence() {
-    let mut fleet = sharing(Layout { checks_watches: false, ..LAYOUT });
+    let mut fleet = sharing(LAYOUT);
     let before = vm(&fleet).epoch;
     fleet.managers.recover_from_first();
     assert!((0..5).any(|_| fleet.call(fence_of(&fleet, "gateway-2")).unwrap().done));

@@ -8,7 +8,7 @@ use quoin_cluster_manager::member::Caller;
 /// Three machines with a manager each. The third has no storage node, and has not joined.
 pub(crate) fn two_servers() -> Fleet {
     let layout = Layout { nodes: 2, gateways: 1, volumes: 0, attached: 0, copy_time: SECOND, ..USUAL };
-    let mut fleet = start(Layout { checks_watches: false, ..layout });
+    let mut fleet = start(layout);
     for number in 1..=3 {
         fleet.managers.network.hosts.insert(number, Host::reported(&format!("machine-{number}"), ""));
     }

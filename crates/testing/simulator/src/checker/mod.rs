@@ -13,6 +13,7 @@ mod fenced_is_shut_out;
 mod fills_are_durable;
 mod flushed_is_durable;
 mod group_is_a_cut;
+mod losses_are_explained;
 mod mixed_copies_serve_nobody;
 pub(crate) mod never_stalled;
 mod no_amnesia;
@@ -58,11 +59,13 @@ use backups_are_whole::Backups;
 use clean_is_complete::LastWrites;
 use ended_sessions_do_not_count::Counted;
 use fills_are_durable::Fills;
+use losses_are_explained::Harm;
 use mixed_copies_serve_nobody::Mixed;
 use no_amnesia::Memory;
 use no_disk_has_plain_data::Keys;
 use nothing_is_dropped_early::Copies;
 use quoin_cluster::{Volume, VolumeStage};
+use quoin_history::Operation;
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, Epoch, Generation, NodeId, ReplicaId, ReplicaRole, SegmentId, Seq, VolumeId};
 use quoin_wire::Message;
@@ -133,6 +136,7 @@ pub(crate) struct Observer {
     pub(crate) volumes: BTreeMap<VolumeId, VolumeObserver>,
     pub(crate) values: Values,
     pub(crate) copies: Copies,
+    pub(crate) harm: Harm,
     pub(crate) backups: Backups,
     restores: Restores,
     pub(crate) standbys: Standbys,
@@ -190,6 +194,12 @@ impl Observer {
                     self.note(result);
                 }
             }
+            Message::Resync(order) if order.accepts_loss => {
+                self.harm
+                    .resyncs_gave_up
+                    .extend(self.segments.get(&order.replica).map(|segment| segment.volume));
+            }
+            Message::Distrust(order) => self.note(self.harm.distrusted(order.replica)),
             Message::Snapshot(snapshot) => {
                 let Some(segment) = self.segment_of(snapshot.replica) else { return };
                 self.of(segment.volume).windows.placed(snapshot.snapshot, now);
@@ -286,6 +296,22 @@ impl Observer {
         }
     }
 
+    /// A replica's disk is reverted to an image.
+    pub(crate) fn reverted(&mut self, replica: ReplicaId) {
+        self.memory.forget(replica);
+        self.harm.may_be_set_back = true;
+    }
+
+    /// A volume was salvaged from a copy that may have any of the writes that were answered since then, or none.
+    pub(crate) fn salvaged(&mut self, volume: VolumeId, since: Nanos) {
+        let history = &mut self.of(volume).history;
+        let former = std::mem::take(history);
+        former.lossy().iter().for_each(|epoch| history.push_lossy(*epoch));
+        for operation in former.operations() {
+            history.push(Operation { end_ns: operation.end_ns.filter(|end| *end <= since), ..*operation });
+        }
+    }
+
     /// A storage node has dropped a replica.
     pub(crate) fn node_dropped(&mut self, replica: ReplicaId) {
         let result = self.copies.dropped(replica);
@@ -313,6 +339,7 @@ impl Observer {
             return self.copies.forget(volume.id);
         }
         self.values.volume_is(volume);
+        self.note(self.harm.volume_is(volume));
         let result = self.keys.volume_is(volume);
         self.note(result);
         let result = self.copies.volume_is(volume, keep_outdated);
@@ -395,4 +422,13 @@ pub(crate) fn check_volumes(world: &mut World) -> Result<(), String> {
         return sources_are_inherited::check(world, &mut engines);
     }
     group_is_a_cut::check(&world.observer, &shown)
+}
+
+/// Checks what the clients saw, in a run whose lost blocks keep the replicas from being compared.
+pub(crate) fn check_histories(world: &mut World) -> Result<(), String> {
+    let Observer { volumes, contents, .. } = &mut world.observer;
+    for (id, volume) in volumes.iter_mut().filter(|(_, volume)| volume.eras.are_known(contents)) {
+        volume.check_eras(*id, contents).map_err(|problem| format!("volume {id}: {problem}"))?;
+    }
+    Ok(())
 }

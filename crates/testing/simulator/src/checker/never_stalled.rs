@@ -59,22 +59,17 @@ pub(crate) fn nodes_kept_answering(world: &World) -> Result<(), String> {
 
 /// Whether a gateway may have a reason to end its session with a node or a mover.
 pub(crate) fn may_be_disconnected(world: &World, id: NodeId) -> bool {
-    // Clones and rollbacks make hundreds of copies, unevenly and at no pace. Their maps can keep one disk's checkpoint
-    // busy until its small journal is full, and then that node really is late.
-    let node = world.node_index(id).and_then(|index| world.nodes[index].node.as_ref());
-    world.setup.disk_writes_per_second.is_none()
-        || id.is_mover()
-        || (world.setup.has_sources && node.is_some_and(|node| node.engine().must_wait()))
+    world.setup.disk_writes_per_second.is_none() || id.is_mover()
 }
 
 /// Checks how long a client waited for an answer.
 pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
     let bound = bound(setup);
-    // After a clone or a rollback, requests also wait for an attach and for fills, each with syncs of its own.
+
     let is_bounded = setup.troubles_one
         || setup.only_cuts_a_link
         || setup.only_migrates
-        || (setup.disk_writes_per_second.is_some() && !setup.has_sources);
+        || setup.disk_writes_per_second.is_some();
     if !is_bounded || waited <= bound {
         return Ok(());
     }

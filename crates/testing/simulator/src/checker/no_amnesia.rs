@@ -78,6 +78,12 @@ impl Memory {
         Ok(())
     }
 
+    /// A replica's disk is reverted, so it is expected to have forgotten.
+    pub(super) fn forget(&mut self, replica: ReplicaId) {
+        self.durable.retain(|(id, _), _| *id != replica);
+        self.promised.remove(&replica);
+    }
+
     /// A gateway receives a replica's position.
     pub(super) fn heard(&mut self, position: &Position) {
         let heard = self.heard.entry((position.replica, position.epoch)).or_default();

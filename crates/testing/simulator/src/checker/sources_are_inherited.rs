@@ -53,6 +53,14 @@ impl Eras {
         }
     }
 
+    /// Whether all that the volume has begun with could be read from the disks.
+    pub(super) fn are_known(&self, contents: &Contents) -> bool {
+        self.origin
+            .into_iter()
+            .chain(self.rollbacks.iter().map(|one| one.to))
+            .all(|key| contents.source(key).is_some())
+    }
+
     /// What the present era has begun with.
     pub(super) fn last_beginning(&self) -> Option<Key> {
         self.rollbacks.last().map(|last| last.to).or(self.origin)

@@ -1,6 +1,8 @@
 //! Which prefixes go with which scenarios.
 
-use super::{CUT_LINK, DIAGNOSES, MIGRATIONS, NEIGHBOURS, Scenario};
+use super::Scenario;
+use crate::faults::Kind;
+use crate::scenario_file::Feature;
 
 /// What may happen to volumes besides a scenario's faults. Each also goes with encryption.
 const PREFIXES: [&str; 6] = ["", "clones-", "backups-", "backups-clones-", "restores-", "standbys-"];
@@ -17,20 +19,20 @@ impl Scenario {
 
     /// Why its checks make no sense with its prefixes, if they do not.
     pub(super) fn conflict(&self) -> Option<&'static str> {
-        match self.base() {
-            NEIGHBOURS if self.has_sources => Some(
-                "it compares three volumes under a steady load, which clones and rollbacks would replace",
-            ),
-            DIAGNOSES if self.has_sources => {
-                Some("the volume to diagnose may be deleted or rolled back while it is measured")
-            }
-            "trouble" | CUT_LINK if self.has_sources => Some(
+        if self.has(Feature::Neighbours) && self.has_sources {
+            Some("it compares three volumes under a steady load, which clones and rollbacks would replace")
+        } else if self.has(Feature::Culprit) && self.has_sources {
+            Some("the volume to diagnose may be deleted or rolled back while it is measured")
+        } else if (self.file.faults.contains_key(&Kind::TroubleOne) || self.has(Feature::OnlyOneLink))
+            && self.has_sources
+        {
+            Some(
                 "it bounds how long clients wait, but after a clone or a rollback they also wait for an attach",
-            ),
-            MIGRATIONS if self.has_sources || self.has_backups => {
-                Some("it bounds how long clients wait, but turns also wait for snapshots and fills")
-            }
-            _ => None,
+            )
+        } else if self.has(Feature::OnlyMigrations) && (self.has_sources || self.has_backups) {
+            Some("it bounds how long clients wait, but turns also wait for snapshots and fills")
+        } else {
+            None
         }
     }
 }
@@ -57,7 +59,7 @@ mod tests {
 
     #[test]
     fn prefixes_turn_no_check_off() {
-        assert!(Scenario::named("backups-encrypted-slow").unwrap().has_slow_disks());
+        assert!(Scenario::named("backups-encrypted-slow").unwrap().has(Feature::SlowDisks));
         assert!(Scenario::named("backups-trouble").unwrap().troubles_one());
     }
 }

@@ -40,7 +40,13 @@ impl World {
 
     /// The series that have objects, even if their volumes are gone.
     pub(crate) fn all_series(&self) -> BTreeSet<Series> {
-        self.bucket.objects.objects.keys().filter_map(|name| series_of(name)).collect()
+        // Neighbours are mostly in the same folder, whose name is parsed only once.
+        let mut last = None;
+        let names = self.bucket.objects.objects.keys().filter(|name| {
+            let folder = name.split('/').nth(1);
+            std::mem::replace(&mut last, folder) != folder
+        });
+        names.filter_map(|name| series_of(name)).collect()
     }
 
     fn pending_jobs(&self, volume: VolumeId) -> impl Iterator<Item = &Job> {

@@ -15,7 +15,7 @@ impl World {
     pub(crate) fn disks_are_upgraded(&self) -> bool {
         let mut nodes =
             self.nodes.iter().filter(|process| !process.is_kept_down).map(|process| process.node.as_ref());
-        nodes.all(|node| node.is_some_and(|node| node.engine().disk_format() == DiskFormat::V3))
+        nodes.all(|node| node.is_some_and(|node| node.engine().disk_format() == DiskFormat::V5))
     }
 
     /// The managers have told a node to raise its disk's format.

@@ -29,7 +29,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 /// How long a caller waits before it asks another manager.
 const CALL_MAX: Nanos = 700 * MILLISECOND;
 const TRY_AGAIN: Nanos = 50 * MILLISECOND;
-/// How often a watcher receives news.
+/// How often a watcher receives news, while there may be any.
 const WATCH_EVERY: Nanos = 20 * MILLISECOND;
 /// How often most calls are tried.
 const ATTEMPTS_MAX: u64 = 6;
@@ -44,6 +44,8 @@ pub(crate) struct ManagerProcess {
     pub(crate) member: Option<Member>,
     pub(crate) incarnation: u64,
     pub(crate) paused_until: Nanos,
+    /// The revision of its state when watchers were last told to look.
+    announced: u64,
 }
 
 /// A call in flight.
@@ -65,6 +67,8 @@ struct Watcher {
     seen: Option<u64>,
     /// When the last message arrives. Later ones must not overtake it.
     arrival: Nanos,
+    /// The incarnation of the watching process, while it has everything and waits for a change.
+    idle: Option<u64>,
 }
 
 /// The managers, and the calls and watchers that they serve.
@@ -102,6 +106,7 @@ impl Managers {
             member: None,
             incarnation: 0,
             paused_until: 0,
+            announced: 0,
         });
         let members = members.collect();
         Self {
@@ -174,15 +179,24 @@ impl Managers {
         self.members.iter().position(leads).unwrap_or_default()
     }
 
-    /// Takes over a manager's state if it is the latest, and then returns the volumes as they were before.
+    /// Takes over a manager's state if it is the latest, and then returns the changed volumes as they were before.
     fn update_from(&mut self, index: usize) -> Option<BTreeMap<VolumeId, Volume>> {
         let state = self.members[index].member.as_ref().map(Member::state);
         let state = state.filter(|state| state.revision() > self.revision)?;
+        state.check_invariants();
         self.revision = state.revision();
         self.keep_outdated = state.supports(quoin_cluster::Feature::OutdatedCopies);
         self.has_policy = !state.policies().is_empty();
-        (self.cluster, self.backups) = (state.cluster_id(), state.backups().clone());
-        Some(std::mem::replace(&mut self.volumes, state.volumes().clone()))
+        self.cluster = state.cluster_id();
+        if self.backups != *state.backups() {
+            self.backups.clone_from(state.backups());
+        }
+        let before =
+            self.volumes.extract_if(.., |id, known| state.volumes().get(id) != Some(known)).collect();
+        for (id, volume) in state.volumes() {
+            self.volumes.entry(*id).or_insert_with(|| volume.clone());
+        }
+        Some(before)
     }
 }
 
@@ -234,6 +248,7 @@ impl World {
         let process = &mut self.managers.members[index];
         process.member = None;
         process.incarnation += 1;
+        process.announced = 0;
         process.paused_until = 0;
         let directory = &process.directory;
         process.directory = if power_lost { directory.crash(seed) } else { directory.process_crash() };
@@ -259,6 +274,8 @@ impl World {
         let mut messages = Vec::new();
         let result = member.advance(now, &mut |message| messages.push(message));
         let answers = member.take_answers();
+        let revision = member.state().revision();
+        let has_news = std::mem::replace(&mut process.announced, revision) != revision;
         let incarnation = process.incarnation;
         for message in messages {
             let delay = self.network.call_delay();
@@ -273,6 +290,9 @@ impl World {
         }
         if let Err(error) = result {
             return self.fail(format!("manager {index} failed: {error}"));
+        }
+        if has_news {
+            self.wake_watchers();
         }
         if let Some(before) = self.managers.update_from(index) {
             self.follow_policy(&before);
@@ -463,8 +483,9 @@ impl World {
             (Process::Mover(index), Delivery::Answer(request, answer)) => {
                 self.mover_is_answered(index, &request, answer);
             }
-            (_, Delivery::Answer(_, Some(answer))) => {
+            (_, Delivery::Answer(request, answer)) => {
                 self.trace.line(self.now, || format!("the operator is answered: {answer:?}"));
+                self.operator_is_answered(&request, answer);
             }
             _ => {}
         }
@@ -485,6 +506,17 @@ impl World {
         if let Some(watcher) = self.managers.watchers.get_mut(&who) {
             watcher.seen = None;
         }
+        self.wake_watchers();
+    }
+
+    /// Lets all idle watchers look for news soon.
+    pub(crate) fn wake_watchers(&mut self) {
+        for (who, watcher) in &mut self.managers.watchers {
+            if let Some(incarnation) = watcher.idle.take() {
+                let wait = self.managers.random.below(WATCH_EVERY);
+                self.queue.push(self.now + wait, Event::Watch { who: *who, incarnation });
+            }
+        }
     }
 
     /// The views that a process is sent from now on do not arrive before this time.
@@ -498,7 +530,7 @@ impl World {
         if self.incarnation_of(who) != incarnation {
             return;
         }
-        self.queue.push(self.now + WATCH_EVERY, Event::Watch { who, incarnation });
+
         let Some(mut watcher) = self.managers.watchers.get(&who).copied() else { return };
         let process = &self.managers.members[watcher.member];
         let (here, there) = (process.machine, self.machine_of(who));
@@ -510,12 +542,19 @@ impl World {
         else {
             watcher = Watcher { member: self.managers.random.index(MEMBERS), seen: None, ..watcher };
             self.managers.watchers.insert(who, watcher);
-            return;
+            return self.queue.push(self.now + WATCH_EVERY, Event::Watch { who, incarnation });
         };
         if watcher.incarnation != process.incarnation {
             watcher = Watcher { incarnation: process.incarnation, seen: None, ..watcher };
         }
-        let Some((revision, delivery)) = self.news_for(who, member, watcher.seen) else { return };
+        let news = self.news_for(who, member, watcher.seen);
+        if self.managers.apart_until > self.now {
+            self.queue.push(self.now + WATCH_EVERY, Event::Watch { who, incarnation });
+        } else {
+            watcher.idle = Some(incarnation);
+        }
+        self.managers.watchers.insert(who, watcher);
+        let Some((revision, delivery)) = news else { return };
         let delay = self.network.call_delay();
         watcher.seen = Some(revision);
         watcher.arrival = watcher.arrival.max(self.now + delay);

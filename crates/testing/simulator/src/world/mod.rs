@@ -6,6 +6,7 @@ mod bucket;
 mod cdbs;
 mod client;
 mod defects;
+mod episodes;
 mod frames;
 mod full;
 mod gateway;
@@ -15,6 +16,7 @@ mod interruptions;
 mod iscsi_client;
 mod keys;
 mod leave;
+mod losses;
 mod lost;
 mod manager;
 mod members;
@@ -41,9 +43,11 @@ pub(crate) use bucket::{is_head, key_file, series_of};
 pub(crate) use client::Habit;
 pub(crate) use client::{Client, Workload, registers};
 pub(crate) use defects::Defect;
+pub(crate) use episodes::Episode;
 pub(crate) use keys::{KEY_NAMES, unwrap_key};
 pub(crate) use network::{ConnId, Machine, Process};
 pub(crate) use node::{NodeProcess, options};
+pub(crate) use rot::Spread;
 
 use crate::checker::{MemoryPeak, Observer, Rotten};
 use crate::faults::Fault;
@@ -58,6 +62,7 @@ use lost::{CHECK_AGAIN, LostDisks};
 use manager::{Delivery, MEMBERS, Managers};
 use mover::MoverProcess;
 use network::Network;
+use operator::Inquiry;
 use plan::ActivePlan;
 use quoin_cluster_manager::member::{Answer, Greeted, OutboundMessage};
 use quoin_types::random::Random;
@@ -188,6 +193,7 @@ pub(crate) struct World {
     /// Volumes that are not ready yet.
     pub(crate) awaited_volumes: Vec<VolumeSetup>,
     clones: Clones,
+    inquiry: Inquiry,
     lost_disks: LostDisks,
     pub(crate) plan: Option<ActivePlan>,
     plan_number: u64,
@@ -203,6 +209,8 @@ pub(crate) struct World {
     id_random: Random,
     pub(crate) observer: Observer,
     pub(crate) trace: Trace,
+    /// Whether no new faults begin for now.
+    pub(crate) is_between_rounds: bool,
     /// Whether faults are over.
     pub(crate) healed: bool,
     /// Since this time, everything works except for faults.
@@ -237,6 +245,8 @@ impl World {
             volumes: BTreeMap::new(),
             awaited_volumes: Vec::new(),
             clones: Clones::default(),
+            inquiry: Inquiry::default(),
+            is_between_rounds: false,
             lost_disks: LostDisks::default(),
             plan: None,
             plan_number: 0,

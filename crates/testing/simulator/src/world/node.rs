@@ -155,16 +155,17 @@ pub(crate) struct NodeProcess {
 
 impl NodeProcess {
     pub(crate) fn new(index: usize, setup: &Setup, random: &mut Random) -> Self {
+        let disk = SimDisk::new(
+            Random::new(random.next()),
+            setup.uncached_permille,
+            setup.filesystem_bytes,
+            setup.disk_writes_per_second,
+        );
         Self {
             index,
             name: format!("node-{index}"),
             machine: index,
-            disk: SimDisk::new(
-                Random::new(random.next()),
-                setup.uncached_permille,
-                setup.filesystem_bytes,
-                setup.disk_writes_per_second,
-            ),
+            disk: if setup.caches_maps { disk.with_map_cache() } else { disk },
             disk_id: None,
             rollback: Rollback::default(),
             catalog: v1::Catalog::default(),
@@ -355,6 +356,7 @@ impl World {
             resync_bytes_per_second: self.setup.resync_bytes_per_second,
             scrub_bytes_per_second: self.setup.scrub_bytes_per_second,
             scrub_interval: SCRUB_INTERVAL,
+            checkpoint_interval: self.setup.checkpoint_interval,
         };
         match Node::new(identity, engine, &opened, limits, self.setup.timing, now) {
             Ok(node) => process.node.insert(node).resume_scrub(
@@ -474,8 +476,10 @@ impl World {
             return self.restart_node_later(index);
         }
         node.check_invariants();
-        let (outputs, is_whole) =
-            (node.outputs(), crate::checker::only_rot_damages::check(&self.setup, node, has_lost_records));
+        let (outputs, is_whole) = (
+            node.outputs(),
+            crate::checker::only_rot_damages::check(&self.setup, &self.observer.harm, node, has_lost_records),
+        );
         self.fail_if(is_whole);
         self.arm_node_tick(index);
         self.carry_out_node(index, outputs);

@@ -1,13 +1,50 @@
 //! What the operator asks the managers to do with a volume.
 
 use super::{Process, World};
+use crate::run::{HEALING_MAX, until};
 use quoin_api::v1;
-use quoin_cluster_manager::member::Request;
+use quoin_cluster_manager::member::{Answer, Reply, Request};
 use quoin_types::VolumeId;
+use std::mem::{Discriminant, discriminant};
+
+/// A request for whose answer the operator waits.
+#[derive(Default)]
+pub(super) struct Inquiry {
+    awaited: Option<Discriminant<Request>>,
+    answer: Option<Box<Answer>>,
+}
 
 impl World {
     pub(super) fn operate(&mut self, request: Request) {
         self.call_manager(Process::Operator, request);
+    }
+
+    /// Makes a request, and runs the world until it has ended. No other request of its kind may be in flight.
+    pub(super) fn inquire(&mut self, request: Request) -> Result<Option<Answer>, String> {
+        self.inquiry.awaited = Some(discriminant(&request));
+        self.operate(request);
+        until(self, HEALING_MAX, "the managers do not answer", |world| world.inquiry.awaited.is_none())?;
+        Ok(self.inquiry.answer.take().map(|answer| *answer))
+    }
+
+    pub(super) fn operator_is_answered(&mut self, request: &Request, answer: Option<Box<Answer>>) {
+        if self.inquiry.awaited.take_if(|kind| *kind == discriminant(request)).is_some() {
+            self.inquiry.answer = answer;
+        }
+    }
+
+    /// The ranges that `quoin volume show` lists as lost.
+    pub(super) fn lost_ranges(&mut self, id: VolumeId) -> Result<Vec<v1::LostRange>, String> {
+        let request = v1::GetVolumeRequest { name: String::new(), volume: self.volume_ref(id) };
+        Ok(match self.inquire(Request::GetVolume(request))? {
+            Some(Answer::Reply(Reply::GetVolume(volume))) => volume.lost,
+            _ => Vec::new(),
+        })
+    }
+
+    /// Has a volume's copies compared.
+    pub(crate) fn verify(&mut self, id: VolumeId) {
+        self.operate(Request::VerifyVolume(v1::VerifyVolumeRequest { volume: self.volume_ref(id) }));
     }
 
     pub(super) fn volume_ref(&self, volume: VolumeId) -> Option<v1::VolumeRef> {

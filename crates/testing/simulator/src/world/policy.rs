@@ -30,9 +30,9 @@ fn kept(volume: &Volume) -> Vec<SnapshotId> {
 }
 
 impl World {
-    /// It stands still unless a policy or a backup needs it.
+    /// It stands still unless a policy, a backup or a comparison needs it.
     pub(super) fn set_wall_clock(&self) {
-        let is_needed = self.setup.has_policy || self.setup.has_backups();
+        let is_needed = self.setup.has_policy || self.setup.has_backups() || self.setup.compares_regularly();
         WALL_CLOCK_MS.set(if is_needed { self.now / (MINUTE / 60_000) } else { 0 });
     }
 

@@ -1,106 +1,258 @@
-//! Bit rot and bad sectors.
+//! Damage to blocks and map entries: flipped bits, bad sectors, and writes that a disk has dropped or misplaced.
 
 use super::World;
-use crate::faults::Kind;
-use quoin_cluster::Replica;
 use quoin_disk::{Dir, File, OpenMode};
-use quoin_types::VolumeId;
+use quoin_store::View;
+use quoin_types::extent::ExtentInfo;
+use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES, ExtentIndex, ReplicaId, Version, VolumeId};
 use std::sync::Arc;
 
 /// The size of a map's entry for an extent. The entries follow the map's header.
 const ENTRY_BYTES: u64 = 96;
 const ENTRIES_FROM: u64 = 4096;
-/// How often a map gets a bad sector instead. That takes dozens of extents, so only if all rot is on one copy.
+/// How often a map gets a bad sector instead, which takes dozens of extents.
 const BAD_SECTOR_PERMILLE: u64 = 100;
+/// How often a block is damaged on further copies, where that may happen.
+const AGAIN_PERMILLE: u64 = 200;
 
-impl World {
-    /// Flips a bit of a block on one node's disk. Each extent rots on one node only, so there is always a good copy.
-    pub(crate) fn rot(&mut self, id: VolumeId) {
-        let Some(volume) = self.managers.volume(id) else { return };
-        let segment = self.fault_random.index(volume.segments.len());
-        let extent = self.fault_random.below(volume.segment_bytes >> 16);
-        if !self.spreads_rot() && self.fault_random.permille(BAD_SECTOR_PERMILLE) {
-            let victim = victim(&volume.segments[segment].replicas, segment, extent, false);
-            if let Some(process) = self.nodes.iter().find(|process| process.id() == victim.node) {
-                let at = ENTRIES_FROM + extent * ENTRY_BYTES;
-                let added = process.disk.files().add_bad_sector(&format!("map.{}", victim.id), at);
-                self.entries_rotted += u64::from(added.is_ok());
-            }
-            return;
-        }
-        let Some((map, data)) = self.files_of(id, segment, extent) else { return };
-        let mut entry = [0; ENTRY_BYTES as usize];
-        let at = ENTRIES_FROM + extent * ENTRY_BYTES;
-        if map.read_at(&mut entry, at).is_err() || entry == [0; ENTRY_BYTES as usize] {
-            return;
-        }
-        let slot = u64::from_le_bytes(entry[..8].try_into().unwrap_or_default());
-        let zeros = u16::from_le_bytes([entry[80], entry[81]]);
-        let block = self.fault_random.below(16);
-        let is_there = data.len().is_ok_and(|length| slot < length >> 16);
-        if !is_there || zeros >> block & 1 == 1 {
-            return;
-        }
-        let start = (slot << 16) + (block << 12);
-        let at = start + self.fault_random.below(4096);
-        // If a newer entry is deferred, the slot may belong to another extent by now.
-        let (mut content, checksum) = ([0; 4096], &entry[16 + 4 * block as usize..][..4]);
-        if data.read_at(&mut content, start).is_ok() && crc32fast::hash(&content).to_le_bytes() == checksum {
-            self.flip(&*data, at);
-        }
+/// How many slots of a disk are searched for a block. The first ones are used first.
+const SLOTS_MAX: u64 = 256;
+
+/// Which copies of a segment rot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Spread {
+    OneCopy,
+    /// All of them, but each in other extents.
+    ByExtent,
+    Anywhere,
+}
+
+/// An extent of one copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    volume: VolumeId,
+    /// The offset of the extent in the volume.
+    pub(super) offset: u64,
+    pub(super) node: usize,
+    pub(super) replica: ReplicaId,
+    pub(super) extent: ExtentIndex,
+}
+
+/// A map entry as the map's file has it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct StoredEntry([u8; ENTRY_BYTES as usize]);
+
+impl StoredEntry {
+    const UNWRITTEN: Self = Self([0; ENTRY_BYTES as usize]);
+
+    fn word(&self, at: usize) -> u64 {
+        u64::from_le_bytes(self.0[at..at + 8].try_into().unwrap_or_default())
     }
 
-    /// Flips a bit of a node's map entry for any extent but a segment's last, and returns the segment and the extent.
-    /// Prefers the node that is being read from.
-    pub(crate) fn rot_entry(&mut self, id: VolumeId) -> Option<(usize, u64)> {
-        const TRIES: usize = 8;
-        let volume = self.managers.volume(id)?;
-        let is_spread = self.spreads_rot();
-        let mut places = (0..TRIES).map(|_| {
-            let segment = self.fault_random.index(volume.segments.len());
-            (segment, self.fault_random.below((volume.segment_bytes >> 16) - 1))
-        });
-        let is_read = |(segment, extent): &(usize, u64)| {
-            let victim = victim(&volume.segments[*segment].replicas, *segment, *extent, is_spread);
-            Some(victim.node) == self.last_reader
-        };
-        let first = places.next()?;
-        let (segment, extent) = if is_read(&first) { first } else { places.find(is_read).unwrap_or(first) };
-        let (map, _) = self.files_of(id, segment, extent)?;
-        let mut entry = [0; ENTRY_BYTES as usize];
-        let at = ENTRIES_FROM + extent * ENTRY_BYTES;
-        map.read_at(&mut entry, at).ok().filter(|()| entry != [0; ENTRY_BYTES as usize])?;
-        let byte = self.fault_random.below(ENTRY_BYTES);
-        let has_rotted = self.flip(&*map, at + byte);
-        self.entries_rotted += u64::from(has_rotted);
-        has_rotted.then_some((segment, extent))
+    pub(super) fn slot(&self) -> u64 {
+        self.word(0)
     }
 
-    /// The map and data files of the one node on which an extent rots.
-    fn files_of(&self, id: VolumeId, segment: usize, extent: u64) -> Option<(Arc<dyn File>, Arc<dyn File>)> {
-        let replicas = &self.managers.volume(id)?.segments[segment].replicas;
-        let victim = victim(replicas, segment, extent, self.spreads_rot());
-        let process = self.nodes.iter().find(|process| process.id() == victim.node)?;
-        let dir = process.disk.files();
-        let map = dir.open(&format!("map.{}", victim.id), OpenMode::Existing).ok()?;
-        Some((map, dir.open("data", OpenMode::Existing).ok()?))
-    }
-
-    /// Whether all replicas of a segment may rot, in different extents. Readers of snapshots cause so much rot that an
-    /// attach would often find it on two voters of three, and then waits (docs/internals/replication.md, "Damage").
-    fn spreads_rot(&self) -> bool {
-        !self.setup.faults.contains(&Kind::ReadSnapshot)
-    }
-
-    fn flip(&mut self, file: &dyn File, at: u64) -> bool {
-        let mut byte = [0];
-        let flipped = file.read_at(&mut byte, at).is_ok()
-            && file.write_at(&[byte[0] ^ (1 << self.fault_random.below(8))], at).is_ok();
-        flipped && file.sync().is_ok()
+    pub(super) fn version(&self) -> Version {
+        quoin_types::Seq(self.word(8))
     }
 }
 
-/// The one replica on which an extent rots.
-fn victim(replicas: &[Replica], segment: usize, extent: u64, is_spread: bool) -> &Replica {
-    &replicas[if is_spread { (segment + extent as usize) % replicas.len() } else { 0 }]
+impl Place {
+    fn entry_offset(self) -> u64 {
+        ENTRIES_FROM + u64::from(self.extent.0) * ENTRY_BYTES
+    }
+}
+
+impl World {
+    /// Damages a block of a volume, or a sector of one of its maps.
+    pub(crate) fn rot(&mut self, id: VolumeId) {
+        let Some((segment, extent)) = self.draw_extent(id, 0) else { return };
+        let Some(place) = self.victim(id, segment, extent) else { return };
+        if self.setup.rot != Some(Spread::ByExtent) && self.fault_random.permille(BAD_SECTOR_PERMILLE) {
+            return self.spoil_map_sector(place);
+        }
+        let snapshots = self.managers.volume(id).into_iter().flat_map(|volume| &volume.snapshots);
+        let views: Vec<View> =
+            snapshots.map(|snapshot| View::Snapshot(snapshot.id)).chain([View::Live; 3]).collect();
+        let view = self.fault_random.pick(&views);
+        let Some(block) = self.any_block(place, view) else { return };
+        self.damage_block(place, view, block);
+        if self.setup.rot == Some(Spread::Anywhere) && self.fault_random.permille(AGAIN_PERMILLE) {
+            for node in 0..self.nodes.len() {
+                if let Some(place) =
+                    self.place_of(id, segment, extent, node).filter(|_| self.fault_random.permille(800))
+                {
+                    self.damage_block(place, view, block);
+                }
+            }
+        }
+    }
+
+    /// Damages some blocks of a volume on one node, such as the source of a resync.
+    pub(super) fn rot_on(&mut self, id: VolumeId, node: usize) {
+        for _ in 0..8 {
+            let place = self
+                .draw_extent(id, 0)
+                .and_then(|(segment, extent)| self.place_of(id, segment, extent, node));
+            if let Some(place) = place
+                && let Some(block) = self.any_block(place, View::Live)
+            {
+                self.damage_block(place, View::Live, block);
+            }
+        }
+    }
+
+    /// One that has data.
+    fn any_block(&mut self, place: Place, view: View) -> Option<u64> {
+        let zeros = self.used_entry(place, view)?.zero_mask;
+        let blocks: Vec<u64> =
+            (0..BLOCKS_PER_EXTENT.into()).filter(|block| zeros >> block & 1 == 0).collect();
+        blocks.get(self.fault_random.index(blocks.len().max(1))).copied()
+    }
+
+    /// Damages a node's map entry for any extent but a segment's last, and returns the segment and the extent.
+    /// Prefers the node that is being read from.
+    pub(crate) fn rot_entry(&mut self, id: VolumeId) -> Option<(usize, u64)> {
+        const TRIES: usize = 8;
+        let mut found = None;
+        for _ in 0..TRIES {
+            let (segment, extent) = self.draw_extent(id, 1)?;
+            let place = self.victim(id, segment, extent)?;
+            found = Some((place, segment, extent));
+            if Some(self.nodes[place.node].id()) == self.last_reader {
+                break;
+            }
+        }
+        found.filter(|(place, ..)| self.damage_entry(*place)).map(|(_, segment, extent)| (segment, extent))
+    }
+
+    /// A segment and one of its extents, except for so many at its end.
+    fn draw_extent(&mut self, id: VolumeId, spared: u64) -> Option<(usize, u64)> {
+        let volume = self.managers.volume(id)?;
+        let segment = self.fault_random.index(volume.segments.len());
+        Some((segment, self.fault_random.below(volume.segment_bytes / EXTENT_BYTES - spared)))
+    }
+
+    fn victim(&mut self, id: VolumeId, segment: usize, extent: u64) -> Option<Place> {
+        let replicas = &self.managers.volume(id)?.segments[segment].replicas;
+        let number = match self.setup.rot? {
+            Spread::OneCopy => 0,
+            Spread::ByExtent => segment + extent as usize,
+            Spread::Anywhere => self.fault_random.index(64),
+        };
+        // A volume that is being deleted may have no copies left.
+        let node = self.node_index(replicas[number.checked_rem(replicas.len())?].node)?;
+        self.place_of(id, segment, extent, node)
+    }
+
+    /// `None` if the node has no copy of the segment.
+    pub(super) fn place_of(&self, id: VolumeId, segment: usize, extent: u64, node: usize) -> Option<Place> {
+        let volume = self.managers.volume(id)?;
+        let replica =
+            volume.segments[segment].replicas.iter().find(|copy| copy.node == self.nodes[node].id())?.id;
+        let offset = segment as u64 * volume.segment_bytes + extent * EXTENT_BYTES;
+        Some(Place { volume: id, offset, node, replica, extent: ExtentIndex(extent as u32) })
+    }
+
+    fn file(&self, place: Place, name: &str) -> Option<Arc<dyn File>> {
+        self.nodes[place.node].disk.files().open(name, OpenMode::Existing).ok()
+    }
+
+    fn map(&self, place: Place) -> Option<Arc<dyn File>> {
+        self.file(place, &format!("map.{}", place.replica))
+    }
+
+    pub(super) fn stored_entry(&self, place: Place) -> Option<StoredEntry> {
+        let mut entry = StoredEntry::UNWRITTEN;
+        self.map(place)?.read_at(&mut entry.0, place.entry_offset()).ok().map(|()| entry)
+    }
+
+    /// Whether the map's file has the entry that the node uses. New entries may wait in memory.
+    pub(super) fn is_entry_stored(&self, place: Place) -> bool {
+        let used = self.used_entry(place, View::Live);
+        used.zip(self.stored_entry(place)).is_some_and(|(used, stored)| used.version == stored.version())
+    }
+
+    pub(super) fn used_entry(&self, place: Place, view: View) -> Option<ExtentInfo> {
+        self.nodes[place.node].node.as_ref()?.engine().extent_info(place.replica, view, place.extent).ok()?
+    }
+
+    pub(super) fn replace_entry(&mut self, place: Place, entry: &StoredEntry) -> bool {
+        let is_replaced = self.map(place).is_some_and(|map| overwrite(&*map, &entry.0, place.entry_offset()));
+        self.entries_rotted += u64::from(is_replaced);
+        is_replaced
+    }
+
+    /// Flips a bit of an entry, or gives it the content of the next one. Returns whether there was an entry.
+    pub(super) fn damage_entry(&mut self, place: Place) -> bool {
+        let Some(mut entry) = self.stored_entry(place).filter(|entry| *entry != StoredEntry::UNWRITTEN)
+        else {
+            return false;
+        };
+        let next = self.stored_entry(Place { extent: place.extent.next(), ..place });
+        match next.filter(|next| *next != StoredEntry::UNWRITTEN && self.fault_random.one_in(4)) {
+            Some(misplaced) => entry = misplaced,
+            None => entry.0[self.fault_random.index(ENTRY_BYTES as usize)] ^= 1 << self.fault_random.below(8),
+        }
+        self.note_damage(place, place.offset..place.offset + EXTENT_BYTES);
+        self.replace_entry(place, &entry)
+    }
+
+    fn spoil_map_sector(&mut self, place: Place) {
+        let at = place.entry_offset();
+        if self.nodes[place.node].disk.files().add_bad_sector(&format!("map.{}", place.replica), at).is_ok() {
+            self.entries_rotted += 1;
+            let page = (at - ENTRIES_FROM) / BLOCK_BYTES * BLOCK_BYTES;
+            let segment = place.offset - place.extent.byte_offset();
+            let [first, end] = [page / ENTRY_BYTES, (page + BLOCK_BYTES).div_ceil(ENTRY_BYTES)];
+            self.note_damage(place, segment + first * EXTENT_BYTES..segment + end * EXTENT_BYTES);
+        }
+    }
+
+    /// Returns whether the data file had the block. It is found by its checksum, because its entry may wait in memory.
+    pub(super) fn damage_block(&mut self, place: Place, view: View, block: u64) -> bool {
+        let info =
+            self.used_entry(place, view).filter(|info| (info.zero_mask | info.loss.blocks) >> block & 1 == 0);
+        let Some((info, data)) = info.zip(self.file(place, "data")) else { return false };
+        let mut content = [0; BLOCK_BYTES as usize];
+        let mut has_it = |at: &u64| {
+            data.read_at(&mut content, *at).is_ok()
+                && crc32fast::hash(&content) == info.checksums[block as usize]
+        };
+        let slots = 0..SLOTS_MAX.min(data.len().unwrap_or_default() / EXTENT_BYTES);
+        let found: Vec<u64> =
+            slots.map(|slot| slot * EXTENT_BYTES + block * BLOCK_BYTES).filter(|at| has_it(at)).collect();
+        for at in &found {
+            let offset = place.offset + block * BLOCK_BYTES;
+            self.note_damage(place, offset..offset + BLOCK_BYTES);
+            self.spoil(place, &*data, *at);
+        }
+        !found.is_empty()
+    }
+
+    fn spoil(&mut self, place: Place, data: &dyn File, at: u64) {
+        let mut content = [0; BLOCK_BYTES as usize];
+        match self.fault_random.below(5) {
+            0 => return drop(self.nodes[place.node].disk.files().add_bad_sector("data", at)),
+            // Its write was dropped.
+            1 => {}
+            // The write of a neighbour has landed here.
+            2 => drop(data.read_at(&mut content, at ^ BLOCK_BYTES)),
+            _ => {
+                drop(data.read_at(&mut content, at));
+                content[self.fault_random.index(BLOCK_BYTES as usize)] ^= 1 << self.fault_random.below(8);
+            }
+        }
+        overwrite(data, &content, at);
+    }
+
+    fn note_damage(&mut self, place: Place, bytes: std::ops::Range<u64>) {
+        self.trace.line(self.now, || format!("the bytes {bytes:?} are damaged in {place:?}"));
+        self.observer.harm.damaged(place.volume, bytes, place.replica);
+    }
+}
+
+fn overwrite(file: &dyn File, bytes: &[u8], at: u64) -> bool {
+    file.write_at(bytes, at).and_then(|()| file.sync()).is_ok()
 }

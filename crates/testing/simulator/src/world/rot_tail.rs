@@ -42,6 +42,7 @@ impl World {
             && batch.file.write_at(&[byte[0] ^ (1 << self.fault_random.below(8))], at).is_ok();
         if flipped && batch.file.sync().is_ok() {
             self.nodes[index].rotted = true;
+            self.observer.harm.may_be_set_back = true;
             self.trace
                 .line(self.now, || format!("the journal of node {index} rots from {} on", batch.order.1));
             self.kill(Process::Node(index), away);

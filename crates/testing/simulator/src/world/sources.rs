@@ -22,6 +22,9 @@ const SNAPSHOTS_MAX: usize = 4;
 /// How many of those actions are restores, in runs that have any.
 const RESTORES_PERMILLE: u64 = 300;
 
+/// How often copies are compared, by the fast wall clock.
+const COMPARE_EVERY_MS: u64 = 400_000;
+
 /// What the operator has asked for.
 #[derive(Default)]
 pub(super) struct Clones {
@@ -286,9 +289,15 @@ impl World {
                 (attach.knows_sources, attach.knows_encryption) = (false, false);
             }
             Request::Locate(locate) => locate.knows_encryption &= !self.is_old(caller),
+            // The scrub's own interval is so short that some comparison would always be running.
+            Request::NodeHeartbeat(heartbeat) => {
+                let is_wanted = self.setup.compares_regularly() && !self.healed;
+                heartbeat.scrub_interval_ms = is_wanted.then_some(COMPARE_EVERY_MS);
+            }
             Request::GatewayHeartbeat(heartbeat) => {
                 heartbeat.knows_sources &= !self.is_old(caller);
                 heartbeat.knows_encryption &= !self.is_old(caller);
+                heartbeat.knows_comparisons &= !self.is_old(caller);
                 let is_flat = |fill: &v1::FillReport| {
                     fill.durable && fill.source.is_some_and(|source| source.mark == 0)
                 };
@@ -316,6 +325,7 @@ impl World {
         };
         for volume in volumes {
             (volume.source, volume.retained) = (None, false);
+            (volume.comparison, volume.reached) = Default::default();
             (volume.wrapped_key, volume.rekeying) = (Vec::new(), None);
         }
     }

@@ -1,5 +1,6 @@
 //! Single duties on made-up reports. `quoin_fleet` tests all of them together.
 
+mod damage;
 mod health;
 mod policies;
 mod repair;

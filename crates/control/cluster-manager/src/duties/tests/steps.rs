@@ -48,6 +48,9 @@ impl Leader {
             ..Default::default()
         }));
         leader.settle();
+        for node in leader.state.nodes().values() {
+            leader.live.record_node_report(node, NodeReport::default());
+        }
         leader
     }
 
@@ -97,7 +100,7 @@ impl Leader {
         }));
     }
 
-    fn detach(&mut self, name: &str, clean: bool) {
+    pub(super) fn detach(&mut self, name: &str, clean: bool) {
         let (gateway, epoch) = (gateway(name), self.volume().epoch);
         self.apply(&Command::Detach(Detach {
             volume: "v".to_owned(),
@@ -123,7 +126,7 @@ impl Leader {
     }
 
     /// Begins to move the copies on node 1 to node 4.
-    fn begin_move(&mut self) {
+    pub(super) fn begin_move(&mut self) {
         let volume = self.volume();
         let change = |(index, segment): (u32, &quoin_cluster::Segment)| SegmentChange {
             at: SegmentAt { index, generation: segment.generation },
@@ -177,7 +180,7 @@ impl Leader {
     }
 
     /// Carries out the leader's next steps.
-    fn look(&mut self, second: u32) -> Vec<Command> {
+    pub(super) fn look(&mut self, second: u32) -> Vec<Command> {
         let Self { state, live, duties } = self;
         advance(live, second).tidy(state);
         let mut steps = duties.run(state, live, |all| &mut all.ended);

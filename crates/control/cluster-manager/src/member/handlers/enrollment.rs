@@ -5,9 +5,7 @@ use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::live::Presence;
 use crate::view::View;
 use quoin_api::v1;
-use quoin_cluster::commands::{
-    AdmitMachine, AdmitRole, RemoveMachine, RemoveNode, SetNodeMode, check_principal,
-};
+use quoin_cluster::commands::{AdmitMachine, AdmitRole, RemoveMachine, SetNodeMode, check_principal};
 use quoin_cluster::{Mode, Refusal};
 use quoin_types::GatewayId;
 use quoin_types::identity::{NotAPrincipal, PUBLIC_KEY_BYTES, Principal, Role};
@@ -131,8 +129,7 @@ pub(crate) fn remove(
         return cx.wait_or(Until::Decidable, Refused::precondition("gateway_online", message, hint));
     }
     if let Some(node) = state.nodes_of(machine).next() {
-        let command = RemoveNode { node: node.id, disk: node.disk, start_count: node.start_count };
-        return Ok(Step::ProposeAlso(command.into()));
+        return Ok(Step::ProposeAlso(super::node_admin::removal(cx, node)?.into()));
     }
     let epochs = state.volumes_attached_to(&gateway).map(|volume| (volume.id, volume.epoch)).collect();
     Ok(Step::ProposeAlso(RemoveMachine { name: request.name.clone(), epochs }.into()))

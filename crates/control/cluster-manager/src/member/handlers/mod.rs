@@ -35,6 +35,7 @@ pub(super) mod shutdowns;
 pub(super) mod snapshots;
 pub(super) mod standbys;
 pub(super) mod status;
+pub(super) mod verify;
 pub(super) mod volumes;
 
 use super::refused::Refused;

@@ -9,7 +9,7 @@ use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
     AnnounceMaintenance, AnnounceManagerMaintenance, LabelNode, RemoveNode, SetNodeMode,
 };
-use quoin_cluster::{ClusterTime, Command, Feature, Mode, Outcome, Process, Refusal, rules};
+use quoin_cluster::{ClusterTime, Command, Feature, Mode, Node, Outcome, Process, Refusal, rules};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,9 +29,26 @@ pub(crate) fn get(request: &v1::GetNodeRequest, cx: &Context<'_>) -> Next<v1::No
 pub(crate) fn remove(request: &v1::RemoveNodeRequest, cx: &mut Context<'_>) -> Next<v1::RemoveNodeReply> {
     let plan = |cx: &mut Context<'_>| {
         let node = node_called(cx.state, &request.name)?;
-        Ok(Step::propose(RemoveNode { node: node.id, disk: node.disk, start_count: node.start_count }))
+        Ok(Step::propose(removal(cx, node)?))
     };
     cx.change(plan, |_, _| Ok(v1::RemoveNodeReply {}))
+}
+
+/// The command that removes a node, unless its disk may have the only good copy of some blocks (rule D1).
+pub(super) fn removal(cx: &Context<'_>, node: &Node) -> Result<RemoveNode, Refused> {
+    if let Some(volume) = cx.view().kept_for_blocks_on(node).next() {
+        let message = format!(
+            "storage node `{}` is still needed: {}",
+            node.name,
+            crate::drain::may_have_lost_blocks(volume)
+        );
+        let hint = format!(
+            "start it again; if its disk is gone, first overwrite the blocks and delete the snapshots that `quoin volume show {}` lists",
+            volume.name
+        );
+        return Err(Refused::precondition("last_resort", message, &hint));
+    }
+    Ok(RemoveNode { node: node.id, disk: node.disk, start_count: node.start_count })
 }
 
 /// Opens, cordons or drains a node.

@@ -220,6 +220,9 @@ fn register_command(
     })
 }
 
+/// The most ranges of lacking blocks that are kept for a node. An honest one sends fewer.
+const LACKING_MAX: usize = 1024;
+
 /// A node's last heartbeat is answered when the state says that it has left. So once the node has the answer, no later
 /// leader places anything on it.
 pub(crate) fn heartbeat(
@@ -236,6 +239,10 @@ pub(crate) fn heartbeat(
             reserve_bytes: request.reserve_bytes,
             damaged_extents: request.damaged_extents,
             damaged_volumes: request.damaged_volumes.clone(),
+            lacking: request.lacking.iter().take(LACKING_MAX).copied().collect(),
+            lacks_more: request.lacks_more,
+            scrub_interval: request.scrub_interval_ms.map(Duration::from_millis),
+            knows_losses: request.knows_losses,
             filesystem_full: request.filesystem_full,
             disk_is_slow: request.disk_is_slow,
             replica_limit: request.replica_limit.clone(),
@@ -268,8 +275,9 @@ pub(crate) fn heartbeat(
     let silent = cx.duties.abandoned.to_check().map(|instance| instance.0.to_vec()).collect();
     let inspect = if known { cx.live.inspected(node, &request.inspected) } else { Vec::new() };
     let for_reserve = cx.duties.reserve.next_disk_format(cx.state, request.disk_format);
-    let disk_format =
-        for_reserve.or_else(|| cx.live.next_disk_format(cx.state, request.disk_format)).unwrap_or(0);
+    let disk_format = for_reserve
+        .max(cx.live.next_disk_format(cx.state, request.disk_format, request.knows_losses))
+        .unwrap_or(0);
     let name = cx.state.nodes().get(&node).filter(|_| known).map(|node| &node.name);
     Ok(Step::Answer(v1::HeartbeatReply {
         questions: name.map(|name| cx.live.questions_for(Role::StorageNode, name)).unwrap_or_default(),

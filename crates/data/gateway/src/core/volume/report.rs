@@ -1,6 +1,6 @@
 //! What a volume reports to the cluster managers.
 
-use super::{Trim, Volume};
+use super::{Reached, Trim, Volume};
 use crate::core::report::{ReplicaStatus, SegmentStatus, VolumeReport};
 use quoin_replication::writer::{Segment, Statistics, VoterHealth};
 use std::collections::BTreeSet;
@@ -44,13 +44,35 @@ impl Volume {
             freeze: self.snapshots.freezes.report(),
             fill: self.fill_report(),
             trimmed: self.trim == Trim::Done,
+            reached: (0..)
+                .zip(&self.segments)
+                .filter_map(|(index, segment)| Some((index, self.news_of(index, segment)?)))
+                .collect(),
+            comparison: self.comparison.as_deref().cloned(),
             replicas,
             retained_bytes: self.segments.iter().map(Segment::retained_bytes).sum(),
             statistics,
         }
     }
 
+    /// C8: how far a segment has come, if the managers do not know that yet and may need it. With three or more copies in sync,
+    /// one that is set back does no harm.
+    fn news_of(&self, index: u32, segment: &Segment) -> Option<Reached> {
+        let known = self.spec.reached.get(&index).copied().unwrap_or_default();
+        if segment.is_behind() {
+            return Some(Reached { is_missing: true, ..known });
+        }
+        let members = segment.voters().count();
+        let may_matter = known.is_missing || members == 2 || (members > 2 && !segment.is_whole());
+        let point =
+            segment.reached().filter(|point| may_matter && (*point > known.point || known.is_missing))?;
+        Some(Reached { point, is_missing: false })
+    }
+
     pub(super) fn detail(&self) -> String {
+        if self.segments.iter().any(Segment::is_behind) {
+            return "its copies lack writes that were durable".to_owned();
+        }
         let missing: BTreeSet<String> = self
             .segments
             .iter()

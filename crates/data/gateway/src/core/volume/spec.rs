@@ -1,11 +1,12 @@
 //! What the cluster managers say about a volume and its attachment.
 
-use super::{Encryption, SourceSpec};
+use super::{ComparisonOrder, Encryption, SourceSpec};
 use quoin_replication::reader::SizedSnapshot;
 use quoin_replication::writer::VoterConfig;
 use quoin_types::limits::{ZERO_BYTES_KEPT_MAX, ZERO_BYTES_MAX};
 use quoin_types::{Durability, Epoch, Generation, IoLimits, Purpose, SnapshotId, VolumeId};
-use quoin_wire::LeaseHolder;
+use quoin_wire::{LeaseHolder, Point};
+use std::collections::BTreeMap;
 
 /// A volume, as the cluster managers describe it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,6 +31,19 @@ pub struct VolumeSpec {
     pub trim: bool,
     /// Its keys, if it is encrypted.
     pub encryption: Option<Encryption>,
+    /// C8: how far some segments are known to have come, by their index.
+    pub reached: BTreeMap<u32, Reached>,
+    /// The comparison of its copies that is wanted.
+    pub comparison: Option<ComparisonOrder>,
+}
+
+/// A write that was durable on a majority of a segment (rule C8).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Reached {
+    /// The write.
+    pub point: Point,
+    /// Whether no voter in reach has it.
+    pub is_missing: bool,
 }
 
 impl VolumeSpec {

@@ -34,6 +34,7 @@ const LIMITS: Limits = Limits {
     resync_bytes_per_second: None,
     scrub_bytes_per_second: Some(8 << 20),
     scrub_interval: Duration::ZERO,
+    checkpoint_interval: quoin_storage_node::node::CHECKPOINT_INTERVAL,
 };
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
@@ -137,6 +138,8 @@ impl World {
             source: None,
             trim: false,
             encryption: None,
+            reached: Default::default(),
+            comparison: None,
         };
         let mut world = Self {
             now: Moment::from_nanos(1_000_000_000),

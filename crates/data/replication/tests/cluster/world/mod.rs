@@ -458,6 +458,7 @@ impl World {
             retained_bytes_max: self.setup.retained_bytes_max,
             stripe_bytes: quoin_types::BLOCK_BYTES,
             timing: timing(),
+            reached: Default::default(),
         };
         let machine = new_machine(&mut self.rng);
         self.gateway_machines.push(machine);

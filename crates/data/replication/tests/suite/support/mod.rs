@@ -81,6 +81,7 @@ pub(crate) fn config(epoch: u64, voters: Vec<VoterConfig>, retained_bytes_max: u
         retained_bytes_max,
         stripe_bytes: limits::STRIPE_BYTES,
         timing: Timing::default(),
+        reached: Default::default(),
     }
 }
 

@@ -36,5 +36,6 @@ pub(crate) fn resync(epoch: u64, common: u64, join_at: u64) -> Resync {
         join_at: Seq(join_at),
         source_mixed: false,
         source: Source { node: NodeId(1), address: String::new(), replica: ReplicaId(1) },
+        accepts_loss: false,
     }
 }

@@ -17,8 +17,12 @@ use std::time::Duration;
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
 /// No work in the background, and no limit for resyncs.
-pub(crate) const OFF: Limits =
-    Limits { resync_bytes_per_second: None, scrub_bytes_per_second: None, scrub_interval: Duration::ZERO };
+pub(crate) const OFF: Limits = Limits {
+    resync_bytes_per_second: None,
+    scrub_bytes_per_second: None,
+    scrub_interval: Duration::ZERO,
+    checkpoint_interval: quoin_storage_node::node::CHECKPOINT_INTERVAL,
+};
 
 /// A node whose disk has room for this many extents, without background work.
 pub(crate) fn node(extents: u64) -> Node {

@@ -10,7 +10,9 @@ pub(crate) use watched::WatchedDir;
 
 use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
-use quoin_store::{DiskFormat, Engine, Error, Identity, Lsn, Opened, Options, PlaceId, ReadOutcome, View};
+use quoin_store::{
+    DiskFormat, Engine, Error, ExtentContent, Identity, Lsn, Opened, Options, PlaceId, ReadOutcome, View,
+};
 use quoin_types::{BootId, ClusterId, DiskId, ExtentIndex, ReplicaId, Seq, SnapshotId, StartMark};
 use std::sync::Arc;
 
@@ -269,6 +271,17 @@ pub(crate) fn read(engine: &mut Engine, id: ReplicaId, first_block: u64, count: 
 /// As [`try_read_view`], of the first replica, which must be undamaged.
 pub(crate) fn read_view(engine: &mut Engine, view: View, first_block: u64, count: u64) -> Vec<u64> {
     try_read_view(engine, ONE, view, first_block, count).unwrap()
+}
+
+/// An extent of a peer that has lost nothing.
+pub(crate) fn extent_of(
+    extent: ExtentIndex,
+    version: Seq,
+    checksums: [u32; 16],
+    zero_mask: u16,
+    data: Bytes,
+) -> ExtentContent {
+    ExtentContent { extent, version, zero_mask, checksums, loss: Default::default(), data }
 }
 
 pub(crate) fn used_extents(engine: &Engine) -> u64 {

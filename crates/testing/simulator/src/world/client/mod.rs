@@ -36,8 +36,11 @@ const CELLS: u64 = BLOCK_BYTES / CELL_BYTES;
 /// The registers of cells begin here, above all block numbers.
 const CELLS_FROM: u64 = 1 << 32;
 
+/// NBD's error number for data that cannot be read (`EIO`).
+const IO_ERROR: u32 = 5;
+
 /// Whether parts of a block may be written.
-const fn is_written_in_parts(block: u64) -> bool {
+pub(super) const fn is_written_in_parts(block: u64) -> bool {
     block % 7 == 3
 }
 
@@ -55,6 +58,8 @@ pub(crate) struct Workload {
     pub(crate) answered: u64,
     /// Requests that failed for lack of space.
     pub(crate) refused_for_space: u64,
+    /// Those that failed with an I/O error.
+    pub(super) io_errors: u64,
     /// Requests of the last round that have not been answered.
     pub(crate) last_open: u64,
     relay: Relay,
@@ -68,6 +73,7 @@ impl Workload {
             requests: 0,
             answered: 0,
             refused_for_space: 0,
+            io_errors: 0,
             last_open: 0,
             relay: Relay::default(),
         }
@@ -114,6 +120,8 @@ pub(crate) struct Client {
     pub(super) bounds: Option<(u64, u64)>,
     /// Whether a plan keeps it from writing.
     pub(super) only_reads: bool,
+    /// Whether it only writes single blocks in the first extent.
+    pub(super) is_confined: bool,
     /// What it does instead of random requests, if anything.
     pub(crate) habit: Option<Habit>,
     pub(super) role: Role,
@@ -140,6 +148,7 @@ impl Client {
             target,
             bounds: None,
             only_reads: false,
+            is_confined: false,
             habit: None,
             role: Role::Works,
             answers: 0,
@@ -160,6 +169,16 @@ impl Client {
     /// Whether it has no open requests.
     pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    /// Whether it has no open requests, and is not about to move to another gateway.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.is_idle() && (self.conn.is_none() || self.gateway == self.target)
+    }
+
+    /// Whether it can send requests for the bytes up to here. It may have connected before the volume grew.
+    pub(super) fn can_reach(&self, end: u64) -> bool {
+        self.is_connected() && end <= self.size_bytes
     }
 
     /// Whether it can send requests.
@@ -242,7 +261,12 @@ impl World {
             self.initiator_act(index, conn);
             self.continue_relay();
             let pending = self.clients[index].pending.len();
-            if pending < self.setup.depth {
+            if self.clients[index].is_confined {
+                if pending < self.setup.depth {
+                    let offset = self.workload.random.below(16) * BLOCK_BYTES;
+                    self.ask_write(index, offset, BLOCK_BYTES, false, false);
+                }
+            } else if pending < self.setup.depth {
                 self.ask_something(index);
             } else if pending < self.setup.depth + READS_BESIDES {
                 // Its writes wait, perhaps at a gateway that is cut off. Reads find out whether that one still shows
@@ -377,6 +401,15 @@ impl World {
             Err(errno) => {
                 if pending.is_last {
                     self.fail(format!("the last round failed: {pending:?}"));
+                }
+                if errno == IO_ERROR && matches!(self.clients[index].protocol, Protocol::Nbd(_)) {
+                    self.workload.io_errors += 1;
+                    let bytes = pending.offset..pending.offset + pending.length;
+                    self.fail_if(self.observer.harm.failed(
+                        self.clients[index].volume,
+                        bytes,
+                        self.setup.has_sources,
+                    ));
                 }
                 let has_no_effect = errno == NO_SPACE && self.on_no_space(index, &pending);
                 if !has_no_effect {

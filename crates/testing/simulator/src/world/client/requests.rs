@@ -145,11 +145,11 @@ impl World {
     }
 
     /// Writes some cells of the next block of which parts may be written.
-    fn ask_part(&mut self, index: usize, block: u64, fua: bool) {
+    pub(in crate::world) fn ask_part(&mut self, index: usize, block: u64, fua: bool) {
         let block =
             (0..7).map(|step| block + step).find(|block| is_written_in_parts(*block)).unwrap_or(block);
         let cell = self.workload.random.below(CELLS);
-        let cells = self.workload.random.between(1, CELLS - cell);
+        let cells = self.workload.random.between(1, CELLS - cell.max(1));
         let offset = block * BLOCK_BYTES + cell * CELL_BYTES;
         if offset + cells * CELL_BYTES > self.clients[index].size_bytes {
             return;
@@ -182,7 +182,7 @@ impl World {
         self.ask(index, command, (offset, length as u32), fua, values, &[], is_last);
     }
 
-    pub(super) fn ask_read(&mut self, index: usize, offset: u64, length: u64, is_last: bool) {
+    pub(in crate::world) fn ask_read(&mut self, index: usize, offset: u64, length: u64, is_last: bool) {
         self.ask(index, Command::Read, (offset, length as u32), false, Vec::new(), &[], is_last);
     }
 

@@ -190,7 +190,7 @@ impl World {
         let volume = self.managers.volume(of.volume);
         let exists =
             |id| volume.is_some_and(|volume| volume.snapshots.iter().any(|snapshot| snapshot.id == id));
-        let may_rot = self.setup.faults.contains(&Kind::Rot);
+        let has_rotted = self.observer.harm.is_any();
         let result = match (reply, &operation) {
             (Ok(reply), _) => self.observer.of(of.volume).readings.note(&location, &operation, reply),
             (Err(Failure::SnapshotDeleted), _) if !exists(of.snapshot) => {
@@ -202,8 +202,7 @@ impl World {
             {
                 Ok(())
             }
-            // Each extent rots on one node only.
-            (Err(Failure::DamagedInReach), _) if may_rot => Ok(()),
+            (Err(Failure::Damaged | Failure::DamagedInReach), _) if has_rotted => Ok(()),
             (Err(failure), _) => Err(format!("it fails without a reason: {failure:?}")),
         };
         self.fail_if(result.map_err(|problem| format!("{of:?}, {operation:?}: {problem}")));

@@ -3,7 +3,7 @@
 
 use super::Due;
 use super::links::Links;
-use crate::faults::Kind;
+
 use crate::world::{Process, World};
 use futures_channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use futures_channel::oneshot;
@@ -169,7 +169,7 @@ impl World {
                 match &result {
                     Ok(_) => {}
                     Err(Failure::SnapshotDeleted) if !exists => {}
-                    Err(Failure::DamagedInReach) if self.setup.faults.contains(&Kind::Rot) => {}
+                    Err(Failure::Damaged | Failure::DamagedInReach) if self.observer.harm.is_any() => {}
                     Err(failure) => self.fail(format!("a mover cannot read {of:?} at {offset}: {failure:?}")),
                 }
                 if let Stage::Open(_, answered) = &reading.stage {

@@ -41,6 +41,7 @@ impl World {
             Action::DeafenFormer => self.deafen_former(volume, node, gateway),
             Action::SplitSegments => self.split_segments(volume, gateway, time),
             Action::RotUnderWrite => self.rot_under_write(volume),
+            Action::RotSource => self.rot_on(volume, source),
             Action::KeepClientsThere => self.keep_clients_there(volume),
             Action::SparePlace => {
                 self.volume_mut(volume).spared = self.plan.as_ref().and_then(|plan| plan.place);

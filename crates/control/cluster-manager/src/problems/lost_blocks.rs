@@ -1,0 +1,50 @@
+//! Blocks that no copy in reach has, and copies that differ.
+
+use super::{Problem, Rank};
+use crate::excluded::first_few;
+use crate::remark::Remark;
+use crate::view::View;
+use quoin_api::v1;
+use quoin_cluster::Volume;
+use quoin_types::units::size::Size;
+use std::collections::BTreeSet;
+
+/// One line for a volume with lost blocks, with the first of them and the best way out.
+pub(super) fn lost(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
+    let (name, first) = (&volume.name, message.lost.first()?);
+    let snapshots: BTreeSet<&String> = message.lost.iter().flat_map(|range| &range.snapshots).collect();
+    let snapshots: Vec<String> = snapshots.into_iter().map(|snapshot| format!("{name}@{snapshot}")).collect();
+    let place = match (message.lost.iter().any(|range| range.live), snapshots.is_empty()) {
+        (true, true) => String::new(),
+        (true, false) => format!(", also in {}", first_few(&snapshots)),
+        (false, _) => format!(" in {}", first_few(&snapshots)),
+    };
+    let more = if message.lost.len() > 1 { " and more" } else { "" };
+    let nodes: BTreeSet<String> =
+        view.copies_that_may_help(volume).iter().map(|copy| view.node_name(copy.node)).collect();
+    let way_out = match Vec::from_iter(nodes).as_slice() {
+        [] => "overwrite them or restore them from a backup".to_owned(),
+        nodes => format!(
+            "the copy on {} may have them, so bring it back before you overwrite them",
+            first_few(nodes)
+        ),
+    };
+    let (length, offset) = (Size(first.length), first.offset);
+    let text = format!(
+        "volume {name}: {length} at byte {offset}{more} are lost{place}, and reading them fails: {way_out}; "
+    );
+    Some((Rank::Endangered, Remark::suggest(&text, &format!("quoin volume show {name}"), " lists them")))
+}
+
+/// One line for a volume whose copies differ in a way that Quoin cannot decide (rule V2).
+pub(super) fn undecided(volume: &Volume) -> Option<Problem> {
+    let (name, first) = (&volume.name, volume.comparison.as_ref()?.undecided.first()?);
+    let text = format!(
+        "volume {name}: its copies differ at byte {}, and nothing shows which is right; ",
+        first.offset
+    );
+    Some((
+        Rank::Endangered,
+        Remark::suggest(&text, &format!("quoin volume verify {name}"), " checks again, and says what to do"),
+    ))
+}

@@ -1,0 +1,132 @@
+//! Faults that take data from a disk: rot, a return to an earlier image, and the loss of a volume's only current copy.
+
+use crate::Outcome;
+use crate::faults::Injector;
+use crate::rack::NODES;
+use crate::site::{copies, export, find, list, text};
+use crate::timeline::{PATIENCE, Setback, require};
+use quoin_e2e::processes::Signal;
+use quoin_e2e::{Cluster, run};
+use quoin_load::{BLOCK, Kind, Request};
+use quoin_load_shell::Disk;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::Command;
+
+/// How many blocks rot, and within how many at the beginning of the data file, which is used first.
+const ROTTEN_BLOCKS: u32 = 200;
+const ROTTEN_WITHIN: u64 = 4096;
+const FIRST_MIB: Request = Request { kind: Kind::Read, first_block: 0, blocks: 256 };
+
+impl Injector<'_> {
+    /// With a copy missing, these faults would lose data of the users' volumes.
+    fn await_all_copies(&self) -> Outcome {
+        self.site.watch("status", |status| {
+            let is_whole = |copy: &serde_json::Value| {
+                !matches!(text(&copy["health"]), "missing" | "catching_up" | "failed")
+            };
+            let is_damaged = list(&status["nodes"]).iter().any(|node| node["damaged_extents"] != 0);
+            require(
+                !is_damaged && list(&status["volumes"]).iter().flat_map(copies).all(is_whole),
+                &status["problems"],
+            )
+        })
+    }
+
+    /// Flips bits on a stopped node, whose scrub begins when it starts again.
+    pub(crate) fn rot(&mut self) -> Outcome {
+        self.await_all_copies()?;
+        let node = self.random.pick(&NODES);
+        self.rack.roles.end(node, Signal::TERM);
+        let path = self.rack.disks[node].path().join("data/data");
+        let data = File::options().read(true).write(true).open(path).expect("the data file");
+        for _ in 0..ROTTEN_BLOCKS {
+            let (at, mut byte) = (self.random.below(ROTTEN_WITHIN * BLOCK as u64), [0]);
+            if data.read_exact_at(&mut byte, at).is_ok() {
+                data.write_all_at(&[byte[0] ^ 1], at).expect("room for a byte");
+            }
+        }
+        data.sync_all().expect("a working disk");
+        self.rack.start_again(node);
+        self.hold(&format!("{node} has rotten blocks"));
+        let metric = |name: &str| {
+            self.rack.roles.metric(node, &format!("quoin_storage_node_{name}")).map_err(Setback::Transient)
+        };
+        self.site.timeline.until("the rot to be repaired", || {
+            let (laps, damaged) = (metric("scrub_laps_total")?, metric("damaged_extents")?);
+            require(laps > 0.0 && damaged == 0.0, format!("{laps} laps, {damaged} damaged extents"))
+        })?;
+        self.site
+            .timeline
+            .count("rotten extents repaired", metric("repaired_extents_total").unwrap_or(0.0) as u64);
+        Ok(())
+    }
+
+    /// As a hypervisor does with a snapshot that it took of the running machine.
+    pub(crate) fn revert_disk(&mut self) -> Outcome {
+        self.await_all_copies()?;
+        let node = self.random.pick(&NODES);
+        let (disk, image) = (self.rack.disks[node].path().join("data"), self.rack.roles.beside("image"));
+        self.rack.roles.signal(node, Signal::STOP);
+        copy(&disk, &image);
+        self.rack.roles.signal(node, Signal::CONT);
+        self.hold(&format!("{node} goes on after an image was made"));
+        self.await_all_copies()?;
+        self.rack.roles.end(node, Signal::KILL);
+        fs::remove_dir_all(&disk).expect("the node's files");
+        copy(&image, &disk);
+        fs::remove_dir_all(&image).expect("the image");
+        self.rack.disks[node].remount();
+        self.rack.start_again(node);
+        self.hold(&format!("{node} is reverted"));
+        self.await_all_copies()
+    }
+
+    /// One of two copies goes on alone and is lost. The volume continues from the other, and is rolled back.
+    pub(crate) fn salvage(&mut self) -> Outcome {
+        let site = self.site;
+        let name = site.name("pair");
+        let show = format!("volume show {name}");
+        self.await_all_copies()?;
+        site.create(&name, &format!("volume create {name} --size 4MiB --copies 2 --min-copies 1"))?;
+        let (shown, nodes) = (site.watch(&show, Ok)?, site.watch("node list", Ok)?);
+        let has_copy = |node: &&str| {
+            find(&nodes["nodes"], "name", node)
+                .is_some_and(|it| copies(&shown).any(|copy| copy["node"] == it["id"]))
+        };
+        let holders: Vec<&str> = NODES.into_iter().filter(has_copy).collect();
+        let call = |kind: Kind, data: &[u8]| {
+            site.timeline.until(&format!("a request to {name}"), || {
+                Ok(export(site.gateways[0], &name).open()?.call(Request { kind, ..FIRST_MIB }, data)?)
+            })
+        };
+        let filled = |byte: u8| vec![byte; FIRST_MIB.length() as usize];
+        call(Kind::Write { fua: true }, &filled(1))?;
+        site.ensure(&format!("snapshot create {name} good"), &show, |shown| {
+            shown["snapshots"][0]["state"] == "ready"
+        })?;
+        self.await_all_copies()?;
+
+        self.rack.roles.end(holders[0], Signal::TERM);
+        let written = call(Kind::Write { fua: true }, &filled(2));
+        // The users' volumes wait while both are away.
+        self.rack.roles.end(holders[1], Signal::TERM);
+        self.rack.start_again(holders[0]);
+        let salvaged = written.and_then(|_| {
+            site.ensure(&format!("volume salvage {name} --yes"), &show, |shown| shown["salvaged"].is_string())
+        });
+        self.rack.start_again(holders[1]);
+        salvaged?;
+        call(Kind::Write { fua: true }, &filled(3))?;
+        site.run(&format!("volume rollback {name} good --yes --ignore-space"))?;
+        if call(Kind::Read, &[])? != filled(1) {
+            return Err(format!("{name} does not have the data of its snapshot"));
+        }
+        site.delete(&name, "")
+    }
+}
+
+fn copy(from: &Path, to: &Path) {
+    run(Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]), PATIENCE).ok();
+}
