@@ -316,6 +316,7 @@ impl World {
             }
             Kind::FailDisk => {
                 let failing = self.fault_random.pick(&[Failing::Everything, Failing::AnyCall]);
+                self.observer.harm.reads_have_failed = true;
                 self.fail_disk(node, failing, time);
             }
             Kind::FailSyncs => self.fail_syncs(node, time),

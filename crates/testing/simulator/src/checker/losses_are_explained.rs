@@ -1,6 +1,6 @@
 //! L1–L5, V2, C8: damage costs at most the damaged blocks, and nothing but a faulty disk raises an alarm.
 //!
-//! - A request fails only if it touches a block that was damaged on some copy.
+//! - A request fails only if it touches a block that was damaged on some copy, or a whole disk has failed.
 //! - A block is lost only if all copies had damage there, or a resync found no good copy of it in reach.
 //! - Copies are found to differ only if a disk has dropped a write.
 //! - A volume is stopped for lacking durable writes only if a disk was set back.
@@ -19,6 +19,8 @@ pub(crate) struct Harm {
     pub(super) resyncs_gave_up: BTreeSet<VolumeId>,
     /// The copies that have dropped a write to their maps.
     pub(crate) outdated_maps: BTreeSet<ReplicaId>,
+    /// Whether a disk has failed reads of any block.
+    pub(crate) reads_have_failed: bool,
     /// Whether a disk may lack what it has called durable.
     pub(crate) may_be_set_back: bool,
 }
@@ -44,7 +46,7 @@ impl Harm {
         may_inherit: bool,
     ) -> Result<(), String> {
         let is_hit = blocks(bytes.clone()).any(|block| self.blocks.contains_key(&(volume, block)));
-        if is_hit || (may_inherit && self.is_any()) {
+        if is_hit || self.reads_have_failed || (may_inherit && self.is_any()) {
             return Ok(());
         }
         Err(format!(

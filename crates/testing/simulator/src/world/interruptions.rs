@@ -1,14 +1,21 @@
 //! Crashes in the middle of work that is over too soon for chance to hit it often: the change of a disk's format (E8),
-//! and folds (E7). They happen only in runs whose faults end storage nodes in the same way.
+//! folds (E7), and what the managers have decided before all disks know of it (C6). They happen only in runs that have such
+//! faults anyway.
 
 use super::{Event, Process, World};
 use crate::faults::Kind;
 use crate::queue::MILLISECOND;
+use quoin_cluster::Volume;
 use quoin_store::DiskFormat;
+use quoin_types::VolumeId;
+use std::collections::BTreeMap;
 
 /// How often, in a thousand, a change of the format is interrupted, and a tick that folds.
 const UPGRADES_PERMILLE: u64 = 300;
 const FOLDS_PERMILLE: u64 = 100;
+/// The same for the appointment of a steward, and a new volume.
+const STEWARDS_PERMILLE: u64 = 40;
+const VOLUMES_PERMILLE: u64 = 150;
 
 impl World {
     /// Whether all disks have the newest format, except those of nodes that join later.
@@ -46,6 +53,30 @@ impl World {
         if self.nodes[index].incarnation == incarnation && !self.healed {
             quoin_types::mark!("layers.fold_interrupted");
             self.interrupt_node(index);
+        }
+    }
+
+    /// The managers' state has changed. They may all be lost before the disks have heard of that.
+    pub(super) fn aim_at_decision(&mut self, before: &BTreeMap<VolumeId, Volume>) {
+        if self.healed || self.steady_since.is_none() || !self.setup.faults.contains(&Kind::LoseAllManagers) {
+            return;
+        }
+        let aim = |volume: &Volume| match before.get(&volume.id) {
+            None => Some((VOLUMES_PERMILLE, 100 * MILLISECOND)),
+            Some(old) => {
+                let has_steward = volume.attachment.as_ref().is_some_and(|at| at.purpose.is_steward());
+                (has_steward && old.epoch != volume.epoch).then_some((STEWARDS_PERMILLE, MILLISECOND))
+            }
+        };
+        let found = self.managers.volumes().find_map(aim);
+        if let Some((_, mean)) = found.filter(|(permille, _)| self.fault_random.permille(*permille)) {
+            self.queue.push(self.now + self.fault_random.wait(mean), Event::ManagersLost);
+        }
+    }
+
+    pub(super) fn on_managers_lost(&mut self) {
+        if !self.healed && !self.is_between_rounds {
+            self.lose_all_managers(20 * MILLISECOND);
         }
     }
 

@@ -296,6 +296,7 @@ impl World {
         }
         if let Some(before) = self.managers.update_from(index) {
             self.follow_policy(&before);
+            self.aim_at_decision(&before);
             self.fail_if(turns_are_orderly::fences_spare_others(self, &before));
             for volume in self.managers.volumes() {
                 self.observer.volume_is(volume, self.managers.keep_outdated, self.now);

@@ -125,6 +125,8 @@ pub(crate) enum Event {
     ClientAct { client: usize, timer: u64 },
     /// A storage node crashes soon after a fold.
     Interruption { node: usize, incarnation: u64 },
+    /// All managers are lost soon after a decision.
+    ManagersLost,
     /// A fault begins.
     Fault,
     /// A fault ends.
@@ -164,6 +166,7 @@ impl Event {
             Event::Replace { node } => (26, *node, 0),
             Event::CreateVolume { .. } => (11, 0, 0),
             Event::Interruption { node, .. } => (40, *node, 0),
+            Event::ManagersLost => (60, 0, 0),
             Event::Fault => (17, 0, 0),
             Event::FaultEnds(_, a, b) => (18, *a, *b),
             Event::PlanMoment { number } => (27, *number as usize, 0),
@@ -354,6 +357,7 @@ impl World {
             }
             Event::Watch { who, incarnation } => self.on_watch(who, incarnation),
             Event::Interruption { node, incarnation } => self.on_interruption(node, incarnation),
+            Event::ManagersLost => self.on_managers_lost(),
             Event::NodeHeartbeat { node, incarnation } => self.node_heartbeat(node, incarnation),
             Event::ClientAct { client, timer } => self.client_act(client, timer),
             Event::Replace { node } => self.replace_lost(node),
