@@ -96,7 +96,9 @@ fn a_rollback_survives_a_kill_at_each_step_and_can_be_undone() {
     nbd.flush().unwrap();
     drop(nbd);
 
-    // It begins, but there is no majority for the mark.
+    // It begins, but there is no majority for the mark. The manager must not notice that first, or it refuses.
+    dev.restart_with("cluster-manager-1", "heartbeat_interval", Some("'3s'"));
+    dev.until_healthy();
     ["storage-node-1", "storage-node-2"].into_iter().for_each(|node| dev.signal(node, Signal::STOP));
     let command = Background::start(&mut dev.command(&["volume", "rollback", "vol1", "monday", "--yes"]));
     until_shown(&dev, "vol1", "the rollback to begin", |volume| volume["rolling_back"] == true);

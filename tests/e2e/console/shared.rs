@@ -6,6 +6,7 @@ use quoin_e2e::certificates::Authority;
 use quoin_e2e::console::{Session, use_link};
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Background, Browser, Cluster, Roles, program, quoin, until};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
@@ -18,9 +19,14 @@ pub(crate) fn start(roles: &Roles, listen: SocketAddr, url: &str, more: &[&Path]
         .arg("--identity")
         .arg(roles.beside("console.pem"));
     let mut console = Background::start(console.args(more));
-    until("the console to listen", PATIENCE, || {
+    let mut stream = until("the console to listen", PATIENCE, || {
         TcpStream::connect(listen).map_err(|error| error.to_string())
     });
+    // It listens before it has joined the cluster, and refuses links from before that. Even a refusal shows that it serves.
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+    let answer = stream.read(&mut [0]);
+    assert!(!answer.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "the console does not answer");
     assert!(console.is_running());
     console
 }
