@@ -15,6 +15,9 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long the answers of a step may take, in units of [`super::Timing::unanswered_max`].
 const PATIENCE: u32 = 10;
+/// How long a step waits for a member that is not live, in the same units. An epoch starts with a majority, so the others
+/// are often a moment late.
+const MEMBER_WAIT_MAX: u32 = 5;
 /// How often a range is examined. An order to distrust an extent does not apply if a write has come first.
 const EXAMINATIONS_MAX: u32 = 8;
 /// The most extents that are named as undecided.
@@ -31,6 +34,8 @@ pub struct Comparison {
     pub extents: u32,
     /// Whether somebody waits for it, and every block is also checked against its checksum.
     pub checks_data: bool,
+    /// Whether a copy was left out of an earlier segment, so that waiting for others would gain little.
+    pub is_partial: bool,
 }
 
 /// What a comparison has found so far.
@@ -64,6 +69,8 @@ pub(super) struct Sweep {
     distrusted: BTreeSet<(ReplicaId, ExtentIndex)>,
     step: Option<Step>,
     next_at: Moment,
+    /// Since when the next step has waited for a member.
+    waits_since: Option<Moment>,
     findings: Findings,
 }
 
@@ -110,6 +117,7 @@ impl Sweep {
     fn new(comparison: Comparison, now: Moment) -> Self {
         Self {
             views: comparison.snapshots.len() + 1,
+            findings: Findings { is_partial: comparison.is_partial, ..Findings::default() },
             comparison,
             view: None,
             first: 0,
@@ -117,9 +125,10 @@ impl Sweep {
             distrusted: BTreeSet::new(),
             step: None,
             next_at: now,
-            findings: Findings::default(),
+            waits_since: None,
         }
     }
+
     /// V1: a member's stream has come to `seq`. If the present step is about that point, asks it before the next write.
     pub(super) fn was_sent(&mut self, node: NodeId, replica: ReplicaId, seq: Seq, links: &mut dyn Links) {
         if let Some(step) = self.step.as_mut().filter(|step| step.question.at == seq)
@@ -270,9 +279,13 @@ impl Segment {
 
     fn begin_step(&mut self, sweep: &mut Sweep, now: Moment, links: &mut dyn Links) {
         let members: Vec<&Voter> = self.voters.iter().filter(|voter| may_compare(voter)).collect();
-        if members.is_empty() {
+        let waited = now.since(*sweep.waits_since.get_or_insert(now));
+        let may_leave_out =
+            sweep.findings.is_partial || waited >= self.config.timing.unanswered_max * MEMBER_WAIT_MAX;
+        if members.is_empty() || (members.len() < self.voters.len() && !may_leave_out) {
             return;
         }
+        sweep.waits_since = None;
         let summary = if sweep.comparison.checks_data { Question::SummaryAndData } else { Question::Summary };
         let question = Compare {
             id: self.next_read,
@@ -337,7 +350,8 @@ mod tests {
             (ReplicaId(replica), Compared { digests: digests(&[(9, content); 2]), ..Compared::default() })
         };
         let disputed = [ExtentIndex(0)].into();
-        let comparison = Comparison { snapshots: Vec::new(), disputed, extents: 2, checks_data: false };
+        let comparison =
+            Comparison { snapshots: Vec::new(), disputed, extents: 2, checks_data: false, is_partial: false };
         let mut sweep = Sweep::new(comparison, Moment::ZERO);
         let orders = sweep.conclude(&question, &[(0, 1), (1, 1), (2, 2)].map(answer));
         assert_eq!(Vec::from_iter(orders.iter().map(|order| (order.replica.0, order.extent.0))), [(2, 1)]);

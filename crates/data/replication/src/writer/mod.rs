@@ -352,7 +352,6 @@ impl Segment {
             lossy: false,
             loss_recorded,
             is_behind: false,
-
             accepts_loss: false,
             sweep: None,
             statistics: Statistics::default(),

@@ -2,6 +2,7 @@
 
 mod any_message;
 mod choice;
+mod comparisons;
 mod configuration;
 mod flushes;
 mod losses;

@@ -78,6 +78,7 @@ impl Volume {
                     snapshots: snapshots.map(|snapshot| snapshot.id).collect(),
                     extents: bytes.div_ceil(EXTENT_BYTES) as u32,
                     checks_data: report.order.checks_data,
+                    is_partial: report.is_partial,
                 };
                 segment.compare(comparison, now);
                 self.agenda.active.insert(index);
