@@ -112,7 +112,6 @@ impl Node {
                 self.fail_pull(id, Refusal::WrongState);
                 Ok(())
             }
-
             Verdict::Lacks => {
                 self.fail_pull(id, Refusal::PeerDamaged);
                 Ok(())
@@ -197,7 +196,7 @@ impl Node {
                     "a damaged extent was repaired"
                 };
                 tracing::warn!(replica = %site.replica, extent = %site.extent, source = %order.source.address,
-    snapshot = site.snapshot.map(|id| id.0), "{what}");
+                    snapshot = site.snapshot.map(|id| id.0), "{what}");
                 self.end_pull(id);
             }
             // The snapshot shares the extent with the present state, which has to be repaired instead.

@@ -33,6 +33,7 @@ impl OldExtent {
     pub(crate) fn lost(entry: Entry, keeper: Option<Layer>) -> Self {
         Self { entry, is_written: false, is_lost: true, keeper }
     }
+
     /// Whether no snapshot needs its slot, which may then be written in place or freed.
     pub(crate) fn is_private(&self) -> bool {
         self.is_written && self.keeper.is_none()

@@ -7,9 +7,7 @@ use crate::maps::map_file::extents_of;
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::replica::Replica;
 use crate::maps::view::View;
-
 use crate::ops::write::parts;
-
 use quoin_types::{BLOCK_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 
 impl Engine {

@@ -8,7 +8,6 @@ use crate::journal::append::SlotEffects;
 use crate::maps::borrowing::{Borrowers, Released};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::view::{OldExtent, View};
-
 use crate::ops::placement::{PlaceId, Placed};
 use crate::ops::read::ExtentContent;
 use crate::space::slots::Slot;

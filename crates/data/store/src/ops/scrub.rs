@@ -10,6 +10,7 @@ use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
 use crate::maps::view::View;
+use crate::ops::read::{ExtentOutcome, ExtentPlan};
 use crate::space::retired::ReadGuard;
 use crate::space::slots::Slot;
 use crate::write_back::Blocks;
@@ -69,6 +70,8 @@ pub struct ScrubJob {
     extents: Vec<(MapId, ExtentIndex, Entry)>,
     found: Vec<(MapId, ExtentIndex)>,
     suspects: Vec<(MapId, ExtentIndex, Entry, Harm)>,
+    /// Extents that are being written, and are checked all the same.
+    busy: Vec<(MapId, ExtentIndex, ExtentPlan)>,
     /// Entries for the next step.
     ahead: Option<MapRead>,
     report: ScrubReport,
@@ -160,6 +163,7 @@ impl ScrubJob {
     /// Verifies the data. What write-back has written is read from the device, not only from the page cache.
     pub fn run(&mut self) {
         self.ahead.take().iter().for_each(MapRead::run);
+        self.busy.iter_mut().for_each(|(.., plan)| plan.run());
         let with_data = self.extents.iter().filter(|(.., entry)| entry.slot.is_some()).count();
         let mut unreadable = 0;
         for (map, extent, entry) in std::mem::take(&mut self.extents) {
@@ -236,7 +240,7 @@ impl Engine {
     }
 
     /// Plans a step over those of these extents that a view has entries of its own for. It shares the others with a newer
-    /// view.
+    /// view. Unlike a lap, it includes extents that are being written, because no later step will return to them.
     pub fn start_scrub_of(&self, id: ReplicaId, view: View, extents: Range<u32>) -> Result<ScrubJob, Error> {
         let (replica, mut job) = (self.replica_ref(id)?, self.empty_scrub_job());
         let layers = self.own_layers(id, view)?;
@@ -249,7 +253,7 @@ impl Engine {
             };
             let map = MapId { replica: id, layer };
             match self.look_up(map, extent) {
-                _ if is_pending => job.skip(),
+                Ok(_) if is_pending => job.busy.push((map, extent, self.plan_extent(id, view, extent)?)),
                 Ok(entry) => job.add(map, extent, entry),
                 Err(_) => job.add_damaged(map, extent),
             }
@@ -264,6 +268,7 @@ impl Engine {
             extents: Vec::new(),
             found: Vec::new(),
             suspects: Vec::new(),
+            busy: Vec::new(),
             ahead: None,
             report: ScrubReport::default(),
         }
@@ -340,7 +345,7 @@ impl Engine {
     /// Ends a step, after running it here if nobody has. What was written meanwhile does not count as damage.
     pub fn finish_scrub(&mut self, mut job: ScrubJob) -> ScrubReport {
         job.run();
-        let ScrubJob { found, suspects, mut report, .. } = job;
+        let ScrubJob { found, suspects, busy, mut report, .. } = job;
         for (map, extent) in found {
             match self.damage(map, extent, None, Harm::Entry) {
                 Some(damage) if self.is_damaged(map, extent) => report.damaged.push(damage),
@@ -357,6 +362,21 @@ impl Engine {
         let mismatches = report.damaged.iter().filter(|damage| damage.harm != Harm::Unreadable);
         self.statistics.mismatches += mismatches.count() as u64;
         report
+            .damaged
+            .extend(busy.into_iter().filter_map(|(map, extent, plan)| self.damage_met(map, extent, plan)));
+        report
+    }
+
+    /// The damage that the read of an extent has met, unless the extent has changed again meanwhile.
+    fn damage_met(&mut self, map: MapId, extent: ExtentIndex, plan: ExtentPlan) -> Option<Damage> {
+        match self.finish_extent(plan) {
+            Ok(ExtentOutcome::Damaged { rest, .. }) => {
+                let block = BlockIndex(extent.first_block().0 + rest.loss.blocks.trailing_zeros());
+                self.damage(map, extent, rest.info().known_version(), Harm::Block(block))
+            }
+            Err(Error::Io { .. }) => self.damage(map, extent, None, Harm::Unreadable),
+            _ => None,
+        }
     }
 
     /// Describes damage; `None` if the replica or layer is gone.

@@ -126,3 +126,15 @@ fn an_extent_takes_one_read() {
         dir.heal();
     }
 }
+
+#[test]
+fn a_check_on_demand_finds_damage_beside_a_block_that_is_being_written() {
+    let (dir, mut engine) = two_replicas();
+    checkpoint_into_maps(&mut engine);
+    damage(&dir, "data", find(&dir, 13) + 2 * BLOCK as u64 + 7);
+    write(&mut engine, TWO, 7, 48, &[99]).unwrap();
+    write(&mut engine, TWO, 8, 64, &[98]).unwrap();
+    let job = engine.start_scrub_of(TWO, View::Live, 0..64).unwrap();
+    let found = engine.finish_scrub(job).damaged;
+    assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.harm)), [Harm::Block(BlockIndex(50))]);
+}

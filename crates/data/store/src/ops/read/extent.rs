@@ -159,6 +159,15 @@ impl Engine {
     ) -> Result<ExtentPlan, Error> {
         self.check_extent(id, extent)?;
         self.statistics.reads += 1;
+        self.plan_extent(id, view, extent)
+    }
+
+    pub(crate) fn plan_extent(
+        &self,
+        id: ReplicaId,
+        view: View,
+        extent: ExtentIndex,
+    ) -> Result<ExtentPlan, Error> {
         let plan = self.plan(id, view, extent.byte_offset(), EXTENT_BYTES, true)?;
         Ok(ExtentPlan { plan, device: self.device.clone(), unreadable: 0 })
     }
