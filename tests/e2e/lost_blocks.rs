@@ -66,6 +66,38 @@ fn a_lost_block_costs_nothing_else_is_named_and_heals_when_a_good_copy_returns()
 }
 
 #[test]
+fn a_block_that_only_a_snapshot_has_lost_is_in_no_clone_or_backup_and_goes_with_the_snapshot() {
+    let dev = start();
+    let mut nbd = dev.nbd();
+    nbd.write_fua(0, &vec![2; MIB]).unwrap();
+    until_in_sync(&dev, "vol1", 3);
+    dev.quoin(&["snapshot", "create", "vol1", "monday"]).ok();
+    (1..=3).for_each(|node| drop(dev.control("stop", &format!("storage-node-{node}")).ok()));
+    for node in 1..=3 {
+        Disk::of(&dev, node).rot_block(1, 3);
+        dev.control("start", &format!("storage-node-{node}")).ok();
+    }
+    nbd.write_fua(LOST as u64, &[2; 4096]).unwrap();
+    assert!(nbd.read(0, MIB as u32).unwrap() == vec![2; MIB]);
+    until_in_sync(&dev, "vol1", 3);
+
+    let job = dev.json(&["backup", "create", "vol1@monday", "--no-wait"])["job"].to_string();
+    dev.quoin(&["volume", "create", "clone", "--from", "vol1@monday"]).ok();
+    let mut clone = dev.try_nbd("clone").unwrap();
+    assert!(clone.read(0, LOST as u32).unwrap() == vec![2; LOST]);
+    assert!(matches!(clone.read(LOST as u64, 4096), Err(NbdError::Answer(5))));
+    until_said(&dev, "every reachable copy is damaged");
+    until_said(&dev, "are lost in vol1@monday, and reading them fails: delete the snapshots");
+
+    clone.write_fua(65_536, &[3; 65_536]).unwrap();
+    dev.quoin(&["volume", "flatten", "clone", "--wait"]).ok();
+    assert!(dev.quoin(&["snapshot", "delete", "vol1@monday"]).ok().stdout.contains("needed by a backup"));
+    dev.quoin(&["backup", "cancel", &job]).ok();
+    dev.until_healthy();
+    dev.quoin(&["volume", "verify", "vol1"]).ok();
+}
+
+#[test]
 fn verify_finds_a_dropped_write_and_rot_and_both_are_repaired() {
     let dev = start();
     dev.nbd().write_fua(0, &vec![1; MIB]).unwrap();

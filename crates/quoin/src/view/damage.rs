@@ -116,9 +116,15 @@ pub(crate) fn sections(volume: &Volume) -> String {
             text += "  A copy that is away may have them. Bring it back before you write near them.\n";
         }
         if !volume.dependents.is_empty() {
-            text += "  Clones of these snapshots, and rollbacks to them, lack the same blocks.\n";
+            text += "  Clones of these snapshots, and rollbacks to them, lack the same blocks. There, overwrite or trim\n";
+            text += "  the whole 64 KiB that a block lies in.\n";
         }
-        text += "  Reading them fails. Overwrite or trim them, or restore the volume from a backup.\n";
+        if lost.iter().any(|range| range.live) {
+            text += "  Reading them fails. Overwrite or trim them, or restore the volume from a backup.\n";
+        }
+        if lost.iter().any(|range| !range.snapshots.is_empty()) {
+            text += "  Backups of these snapshots fail. Delete the snapshots when you no longer need the rest of them.\n";
+        }
         text += "  `quoin snapshot export --skip-damaged` saves the rest of a snapshot.\n";
     }
     let undecided = Range::undecided(volume);

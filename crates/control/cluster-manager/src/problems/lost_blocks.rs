@@ -14,7 +14,8 @@ pub(super) fn lost(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Op
     let (name, first) = (&volume.name, message.lost.first()?);
     let snapshots: BTreeSet<&String> = message.lost.iter().flat_map(|range| &range.snapshots).collect();
     let snapshots: Vec<String> = snapshots.into_iter().map(|snapshot| format!("{name}@{snapshot}")).collect();
-    let place = match (message.lost.iter().any(|range| range.live), snapshots.is_empty()) {
+    let is_live = message.lost.iter().any(|range| range.live);
+    let place = match (is_live, snapshots.is_empty()) {
         (true, true) => String::new(),
         (true, false) => format!(", also in {}", first_few(&snapshots)),
         (false, _) => format!(" in {}", first_few(&snapshots)),
@@ -23,9 +24,10 @@ pub(super) fn lost(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Op
     let nodes: BTreeSet<String> =
         view.copies_that_may_help(volume).iter().map(|copy| view.node_name(copy.node)).collect();
     let way_out = match Vec::from_iter(nodes).as_slice() {
-        [] => "overwrite them or restore them from a backup".to_owned(),
+        [] if is_live => "overwrite them or restore them from a backup".to_owned(),
+        [] => "delete the snapshots that lack them".to_owned(),
         nodes => format!(
-            "the copy on {} may have them, so bring it back before you overwrite them",
+            "the copy on {} may have them, so bring it back before you give them up",
             first_few(nodes)
         ),
     };

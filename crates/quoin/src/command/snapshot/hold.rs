@@ -57,12 +57,10 @@ pub(super) async fn still_needed(client: &Client, volume: &str, name: &str) -> S
     let is_meant = |known: &str, id: u64| known == name || known == format!("{name}~{id}");
     let kept = volume.snapshots.iter().rfind(|one| one.hidden && is_meant(&one.name, one.id));
     let line = |kept: &quoin_api::v1::Snapshot| {
-        format!(
-            "{}@{} keeps its space while it is needed by {}\n",
-            volume.name,
-            kept.name,
-            lineage::needed_by(&volume, kept)
-        )
+        let named = lineage::needed_by(&volume, kept);
+        // A job is the only reason that the volume's description leaves out.
+        let needed_by = if named.is_empty() { "a backup; see `quoin backup jobs`" } else { &named };
+        format!("{}@{} keeps its space while it is needed by {needed_by}\n", volume.name, kept.name)
     };
     kept.map(line).unwrap_or_default()
 }
