@@ -26,7 +26,10 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn of(dev: &Dev, n: u32) -> Self {
-        let dir = dev.dir().join(format!("data/storage-node-{n}"));
+        Self::at(dev.dir().join(format!("data/storage-node-{n}")))
+    }
+
+    pub(crate) fn at(dir: PathBuf) -> Self {
         let names =
             fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let maps: Vec<String> = names.filter(|name| name.starts_with("map.")).collect();

@@ -1,5 +1,6 @@
 //! The last release and this version in one cluster, while clients work.
 
+mod damage;
 mod from_0_2;
 mod from_0_3;
 mod repository;
