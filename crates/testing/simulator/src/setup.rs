@@ -377,7 +377,6 @@ impl Setup {
             nodes: volume.replicas + usize::from(episode == Episode::LostBlock),
             local_gateways: false,
             has_old_gateway: false,
-
             resync_bytes_per_second: Some(1 << 20),
             scrub_bytes_per_second: Some(8 << 20),
             operations: self.operations / 2,

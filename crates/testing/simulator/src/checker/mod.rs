@@ -296,6 +296,12 @@ impl Observer {
         }
     }
 
+    /// The managers' state is rebuilt. Its generations continue from the disks, so those that no disk has may come again.
+    pub(crate) fn managers_are_lost(&mut self) {
+        self.copies.forget_state();
+        self.configurations.clear();
+    }
+
     /// A replica's disk is reverted to an image.
     pub(crate) fn reverted(&mut self, replica: ReplicaId) {
         self.memory.forget(replica);

@@ -65,7 +65,6 @@ pub(crate) fn may_be_disconnected(world: &World, id: NodeId) -> bool {
 /// Checks how long a client waited for an answer.
 pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
     let bound = bound(setup);
-
     let is_bounded = setup.troubles_one
         || setup.only_cuts_a_link
         || setup.only_migrates

@@ -16,6 +16,7 @@ use std::io;
 /// Clients fill at least 512 bytes with a value. So wherever they are, they cover a whole window of this size.
 const WINDOW_BYTES: usize = 256;
 const READ_BYTES: u64 = 1 << 20;
+const PAGE_BYTES: usize = 4096;
 
 /// The data keys of all volumes that there have been.
 #[derive(Default)]
@@ -115,7 +116,13 @@ fn values_on(dir: &dyn Dir) -> io::Result<BTreeMap<u64, String>> {
         let length = file.len()?;
         for offset in (0..length).step_by(READ_BYTES as usize) {
             let bytes = &mut buffer[..READ_BYTES.min(length - offset) as usize];
-            file.read_at(bytes, offset)?;
+            if file.read_at(bytes, offset).is_err() {
+                // A bad sector stays in freed space, and nobody can read what it had.
+                mark!("encryption.search_meets_bad_sector");
+                for (at, page) in (offset..).step_by(PAGE_BYTES).zip(bytes.chunks_mut(PAGE_BYTES)) {
+                    file.read_at(page, at).unwrap_or_else(|_| page.fill(0));
+                }
+            }
             if !is_zeros(bytes) {
                 values_in(bytes).for_each(|value| _ = found.entry(value).or_insert_with(|| name.clone()));
             }

@@ -7,7 +7,7 @@
 use super::replicas_converge::{Shown, bytes_of, content, open_disks};
 use super::snapshot_is_a_cut::{Windows, Writes};
 use crate::queue::Nanos;
-use crate::world::{World, registers};
+use crate::world::{World, offset_of, registers};
 use quoin_cluster::{Snapshot, SnapshotState, Volume};
 use quoin_history::{History, Operation, What};
 use quoin_replication::replica::ReplicaMeta;
@@ -38,10 +38,12 @@ struct Rollback {
 pub(super) struct Eras {
     origin: Option<Key>,
     rollbacks: Vec<Rollback>,
+    segment_bytes: u64,
 }
 
 impl Eras {
     pub(super) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
+        self.segment_bytes = volume.segment_bytes;
         let Some(source) = &volume.source else { return };
         let to = (source.volume, source.snapshot);
         match source.mark {
@@ -78,7 +80,7 @@ impl Eras {
         (snapshots, windows): (&Shown, &Windows),
         contents: &Contents,
     ) -> Result<(), String> {
-        replaced_gateways_show_nothing(history)?;
+        replaced_gateways_show_nothing(history, self.segment_bytes)?;
         let era_of = |epoch| self.era_of(epoch, windows);
         for operation in
             history.operations().iter().filter(|it| it.end_ns.is_some() && it.what != What::Flush)
@@ -103,17 +105,22 @@ impl Eras {
     }
 }
 
-/// F2: once an attachment has answered anything, no earlier one answers a later read, whatever it would show. Clients
-/// rarely read the very block that would prove it wrong.
-fn replaced_gateways_show_nothing(history: &History) -> Result<(), String> {
-    let answered = || history.operations().iter().filter_map(|it| Some((it, it.end_ns?)));
+/// F2: once an attachment has answered anything in a segment, no earlier one answers a later read there, whatever it would
+/// show. Clients rarely read the very block that would prove it wrong. Each segment has leases of its own.
+fn replaced_gateways_show_nothing(history: &History, segment_bytes: u64) -> Result<(), String> {
+    let segment_of = |operation: &Operation| match operation.what {
+        What::Write { block, .. } | What::Read { block, .. } => Some(offset_of(block) / segment_bytes),
+        What::Flush => None,
+    };
+    let answered = || history.operations().iter().filter_map(|it| Some((it, segment_of(it)?, it.end_ns?)));
     let mut first_answers = BTreeMap::new();
-    for (operation, end) in answered() {
-        let first = first_answers.entry(operation.epoch).or_insert(end);
+    for (operation, segment, end) in answered() {
+        let first = first_answers.entry((segment, operation.epoch)).or_insert(end);
         *first = end.min(*first);
     }
-    for (read, _) in answered().filter(|(it, _)| matches!(it.what, What::Read { .. })) {
-        if let Some((epoch, _)) = first_answers.range(read.epoch + 1..).find(|(_, at)| **at < read.start_ns) {
+    for (read, segment, _) in answered().filter(|(it, ..)| matches!(it.what, What::Read { .. })) {
+        let mut later = first_answers.range((segment, read.epoch + 1)..(segment + 1, 0));
+        if let Some(((_, epoch), _)) = later.find(|(_, at)| **at < read.start_ns) {
             return Err(format!("the {read} began after epoch {epoch} had answered"));
         }
     }

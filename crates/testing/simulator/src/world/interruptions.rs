@@ -15,7 +15,7 @@ const UPGRADES_PERMILLE: u64 = 300;
 const FOLDS_PERMILLE: u64 = 100;
 /// The same for the appointment of a steward, and a new volume.
 const STEWARDS_PERMILLE: u64 = 40;
-const VOLUMES_PERMILLE: u64 = 150;
+const VOLUMES_PERMILLE: u64 = 300;
 
 impl World {
     /// Whether all disks have the newest format, except those of nodes that join later.
@@ -56,13 +56,15 @@ impl World {
         }
     }
 
-    /// The managers' state has changed. They may all be lost before the disks have heard of that.
+    /// The managers' state has changed, and `before` has the volumes that were different. The managers may all be lost
+    /// before the disks have heard of that.
     pub(super) fn aim_at_decision(&mut self, before: &BTreeMap<VolumeId, Volume>) {
         if self.healed || self.steady_since.is_none() || !self.setup.faults.contains(&Kind::LoseAllManagers) {
             return;
         }
         let aim = |volume: &Volume| match before.get(&volume.id) {
-            None => Some((VOLUMES_PERMILLE, 100 * MILLISECOND)),
+            None if self.observer.volumes.contains_key(&volume.id) => None,
+            None => Some((VOLUMES_PERMILLE, 20 * MILLISECOND)),
             Some(old) => {
                 let has_steward = volume.attachment.as_ref().is_some_and(|at| at.purpose.is_steward());
                 (has_steward && old.epoch != volume.epoch).then_some((STEWARDS_PERMILLE, MILLISECOND))

@@ -41,7 +41,7 @@ mod volumes;
 
 pub(crate) use bucket::{is_head, key_file, series_of};
 pub(crate) use client::Habit;
-pub(crate) use client::{Client, Workload, registers};
+pub(crate) use client::{Client, Workload, offset_of, registers};
 pub(crate) use defects::Defect;
 pub(crate) use episodes::Episode;
 pub(crate) use keys::{KEY_NAMES, unwrap_key};

@@ -1,9 +1,9 @@
 //! All managers are lost for good, and an operator rebuilds their state from the disks (rule C6).
 
 use super::lost::CHECK_AGAIN;
-use super::{NodeProcess, Process, World};
+use super::{Event, NodeProcess, Process, World};
 use crate::faults::Fault;
-use crate::queue::Nanos;
+use crate::queue::{Nanos, SECOND};
 use quoin_api::v1::{Inventory, Source};
 use quoin_cluster::rebuild::{Condition, Finding, rebuild};
 use quoin_cluster_manager::Survivor;
@@ -32,7 +32,7 @@ impl World {
             self.managers.members[index].directory = MemDir::new();
         }
         self.managers.forget_all();
-        self.observer.copies.forget_state();
+        self.observer.managers_are_lost();
         let unix_ms = self.backups_at_rebuild();
         if let Err(error) = self.rebuild_first_manager(unix_ms) {
             self.fail(format!("the managers cannot be rebuilt: {error}"));
@@ -90,6 +90,12 @@ impl World {
         let rebuilt = rebuild(&inventories, 0)?;
         self.trace.line(self.now, || format!("rebuilt {:?} from {inventories:?}", rebuilt.state.volumes()));
         self.check_found(&rebuilt.volumes)?;
+        // The disks must not forget what they know of a volume that is left out. Only another rebuild shows that.
+        let is_news = self.nodes.iter().all(|process| process.catalog.unlisted.is_empty());
+        if is_news && rebuilt.volumes.iter().any(|found| found.condition == Condition::Incomplete) {
+            mark!("rebuild.leaves_volume_out");
+            self.queue.push(self.now + self.fault_random.below(SECOND), Event::ManagersLost);
+        }
         for volume in rebuilt.state.volumes().values() {
             self.observer.of(volume.id).stewards.forget_above(volume.epoch);
         }

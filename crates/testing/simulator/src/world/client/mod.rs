@@ -504,6 +504,11 @@ impl World {
     }
 }
 
+/// The offset of the block that a register lies in.
+pub(crate) fn offset_of(register: u64) -> u64 {
+    register.checked_sub(CELLS_FROM).map_or(register, |cell| cell / CELLS) * BLOCK_BYTES
+}
+
 /// The registers in data that was read, with their values.
 pub(crate) fn registers(offset: u64, data: &[u8]) -> Result<Vec<(u64, u64)>, String> {
     let mut values = Vec::new();
