@@ -2,91 +2,95 @@
 
 use crate::{lint, threads, workspace};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// How many seeds of each scenario `cargo xtask test` runs. They begin at 0 in every run, so that an old bug does not
-/// fail an unrelated change.
-const SEEDS: &[(&str, &str)] = &[
-    ("default", "100"),
-    ("moments", "50"),
-    ("power", "30"),
-    ("takeovers", "30"),
-    ("disks", "25"),
-    ("outages", "15"),
-    ("wipes", "25"),
-    ("replacements", "25"),
-    ("iscsi", "25"),
-    ("reconnects", "25"),
-    ("repairs", "25"),
-    ("shrink", "25"),
-    ("cut-link", "10"),
-    ("pairs", "15"),
-    ("snapshots", "25"),
-    ("readers", "25"),
-    ("rotten-readers", "10"),
-    ("rot", "25"),
-    ("losses", "15"),
-    ("drops", "12"),
-    ("reverts", "12"),
-    ("salvages", "8"),
-    ("clones-salvages", "6"),
-    ("restores-salvages", "2"),
-    ("swarm", "25"),
-    ("groups", "15"),
-    ("regroups", "10"),
-    ("setbacks", "15"),
-    ("stewards", "15"),
-    ("reattachments", "25"),
-    ("rebuilds", "15"),
-    ("fences", "15"),
-    ("turns", "30"),
-    ("migrations", "8"),
-    ("clones-turns", "6"),
-    ("encrypted-turns", "4"),
-    ("backups-turns", "3"),
-    ("tails", "15"),
-    ("rollbacks", "15"),
-    ("full", "15"),
-    ("trims", "15"),
-    ("limits", "15"),
-    ("iscsi-limits", "15"),
-    ("trouble", "15"),
-    ("clones", "20"),
-    ("clones-power", "15"),
-    ("clones-takeovers", "15"),
-    ("clones-stewards", "10"),
-    ("clones-iscsi", "10"),
-    ("clones-wipes", "10"),
-    ("clones-moments", "10"),
-    ("clones-managers", "10"),
-    ("clones-full", "15"),
-    ("clones-rebuilds", "15"),
-    ("clones-slow", "2"),
-    ("clones-defects", "10"),
-    ("policies", "15"),
-    ("encrypted", "15"),
-    ("encrypted-iscsi", "5"),
-    ("encrypted-readers", "5"),
-    ("encrypted-rebuilds", "5"),
-    ("encrypted-clones", "10"),
-    ("encrypted-clones-stewards", "10"),
-    ("backups", "10"),
-    ("backups-rebuilds", "10"),
-    ("backups-clones", "5"),
-    ("backups-full", "3"),
-    ("backups-policies", "3"),
-    ("encrypted-backups", "3"),
-    ("restores", "10"),
-    ("restores-rebuilds", "5"),
-    ("encrypted-restores", "3"),
-    ("standbys", "4"),
-    ("defects", "10"),
-    ("refills", "10"),
-    ("slow", "10"),
-    ("neighbours", "6"),
-    ("diagnoses", "14"),
+/// How many fixed seeds each scenario has. They begin at 0 in every run, so that an old bug does not fail an unrelated
+/// change.
+const SEEDS: &[(&str, u64)] = &[
+    ("default", 100),
+    ("moments", 50),
+    ("power", 30),
+    ("takeovers", 30),
+    ("disks", 25),
+    ("outages", 15),
+    ("wipes", 25),
+    ("replacements", 25),
+    ("iscsi", 25),
+    ("reconnects", 25),
+    ("repairs", 25),
+    ("shrink", 25),
+    ("cut-link", 10),
+    ("pairs", 15),
+    ("snapshots", 25),
+    ("readers", 25),
+    ("rotten-readers", 10),
+    ("rot", 25),
+    ("losses", 15),
+    ("drops", 12),
+    ("reverts", 12),
+    ("salvages", 8),
+    ("clones-salvages", 6),
+    ("restores-salvages", 2),
+    ("swarm", 25),
+    ("groups", 15),
+    ("regroups", 10),
+    ("setbacks", 15),
+    ("stewards", 15),
+    ("reattachments", 25),
+    ("rebuilds", 15),
+    ("fences", 15),
+    ("turns", 30),
+    ("migrations", 8),
+    ("clones-turns", 6),
+    ("encrypted-turns", 4),
+    ("backups-turns", 3),
+    ("tails", 15),
+    ("rollbacks", 15),
+    ("full", 15),
+    ("trims", 15),
+    ("limits", 15),
+    ("iscsi-limits", 15),
+    ("trouble", 15),
+    ("clones", 20),
+    ("clones-power", 15),
+    ("clones-takeovers", 15),
+    ("clones-stewards", 10),
+    ("clones-iscsi", 10),
+    ("clones-wipes", 10),
+    ("clones-moments", 10),
+    ("clones-managers", 10),
+    ("clones-full", 15),
+    ("clones-rebuilds", 15),
+    ("clones-slow", 2),
+    ("clones-defects", 10),
+    ("policies", 15),
+    ("encrypted", 15),
+    ("encrypted-iscsi", 5),
+    ("encrypted-readers", 5),
+    ("encrypted-rebuilds", 5),
+    ("encrypted-clones", 10),
+    ("encrypted-clones-stewards", 10),
+    ("backups", 10),
+    ("backups-rebuilds", 10),
+    ("backups-clones", 5),
+    ("backups-full", 3),
+    ("backups-policies", 3),
+    ("encrypted-backups", 3),
+    ("restores", 10),
+    ("restores-rebuilds", 5),
+    ("encrypted-restores", 3),
+    ("standbys", 4),
+    ("defects", 10),
+    ("refills", 10),
+    ("slow", 10),
+    ("neighbours", 6),
+    ("diagnoses", 14),
 ];
+
+/// The ordinary run has each scenario's first seeds: their number divided by this. The group `seeds` has the others.
+const ORDINARY_DIVISOR: u64 = 3;
 
 const REGRESSIONS: &str = "crates/testing/simulator/seeds.txt";
 
@@ -102,24 +106,43 @@ pub(crate) fn build() -> Result<PathBuf, String> {
     Ok(workspace::target().join("sim").join("quoin-sim"))
 }
 
-/// Runs the entries of [`REGRESSIONS`] and the seeds of [`SEEDS`], and checks that they reach every mark. All scenarios
-/// run, even if one fails. The program is the one that the tests' build has left behind: it is slower than with [`run`],
-/// but that costs less time than another build.
+/// Runs the entries of [`REGRESSIONS`] and the first of the [`SEEDS`], and checks that they reach every mark.
 pub(crate) fn check() -> Result<(), String> {
-    let mut runs = vec![vec!["--regressions", REGRESSIONS]];
-    for (scenario, seeds) in SEEDS {
-        runs.push(vec!["--scenario", scenario, "--seed", "0", "--seeds", seeds]);
-    }
-    let done = threads::map(&runs, threads::processors(), |arguments| simulate(arguments));
+    let mut runs = vec![format!("--regressions {REGRESSIONS}")];
+    runs.extend(runs_of(|seeds| 0..seeds.div_ceil(ORDINARY_DIVISOR)));
+    let reached = simulate_all(&runs)?;
+    check_marks(
+        &marks_below(&workspace::root().join("crates"))?,
+        &reached.iter().map(String::as_str).collect(),
+    )
+}
+
+/// Runs those of the [`SEEDS`] that [`check`] leaves out.
+pub(crate) fn check_other_seeds() -> Result<(), String> {
+    simulate_all(&runs_of(|seeds| seeds.div_ceil(ORDINARY_DIVISOR)..seeds)).map(drop)
+}
+
+/// The arguments that run a part of each scenario's seeds.
+fn runs_of(part: impl Fn(u64) -> Range<u64>) -> Vec<String> {
+    let run = |(scenario, seeds): &(&str, u64)| {
+        let Range { start, end } = part(*seeds);
+        (start < end).then(|| format!("--scenario {scenario} --seed {start} --seeds {}", end - start))
+    };
+    SEEDS.iter().filter_map(run).collect()
+}
+
+/// Makes all runs, even if one fails, and returns the marks that they have reached. The program is the one that the tests'
+/// build has left behind: it is slower than with [`run`], but that costs less time than another build.
+fn simulate_all(runs: &[String]) -> Result<Vec<String>, String> {
+    let done = threads::map(runs, threads::processors(), |run| simulate(&Vec::from_iter(run.split(' '))));
     let failed: Vec<String> = runs
         .iter()
         .zip(&done)
         .filter(|(_, (_, has_passed))| !has_passed)
-        .map(|(run, _)| format!("cargo xtask sim {}", run.join(" ")))
+        .map(|(run, _)| format!("cargo xtask sim {run}"))
         .collect();
-    let reached = done.iter().flat_map(|(marks, _)| marks).map(String::as_str).collect();
     match failed.len() {
-        0 => marks_below(&workspace::root().join("crates")).and_then(|marks| check_marks(&marks, &reached)),
+        0 => Ok(done.into_iter().flat_map(|(marks, _)| marks).collect()),
         _ => Err(format!("these runs failed:\n{}", failed.join("\n"))),
     }
 }
@@ -176,6 +199,12 @@ fn simulate(arguments: &[&str]) -> (Vec<String>, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_of_seeds_becomes_its_start_and_its_length() {
+        assert_eq!(runs_of(|_| 3..10)[0], "--scenario default --seed 3 --seeds 7");
+        assert!(runs_of(|seeds| seeds..seeds).is_empty());
+    }
 
     #[test]
     fn a_mark_that_no_seed_reaches_fails_the_check() {

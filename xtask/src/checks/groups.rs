@@ -14,6 +14,8 @@ const KEPT: [&str; 4] = [
 /// A slow group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Group {
+    /// The other two thirds of the simulator's fixed seeds
+    Seeds,
     /// Deliberate bugs that the simulator must find
     Canaries,
     /// Released versions in one cluster with this one
@@ -51,7 +53,7 @@ impl Group {
     /// A regular expression for how the names of its end-to-end tests begin.
     const fn tests(self) -> Option<&'static str> {
         match self {
-            Self::Canaries => None,
+            Self::Seeds | Self::Canaries => None,
             Self::Upgrades => Some("upgrade::"),
             Self::Browser => Some("console::(actions::|screens::|shared::it_serves_https)"),
             Self::Attach => Some("attach::|guest::|shutdown::|backups::drill::the_manuals_check"),

@@ -106,6 +106,9 @@ fn test(selection: &Selection) -> Outcome {
 
 fn groups_and_clusters(selection: &Selection) -> Outcome {
     let mut outcome = Outcome::default();
+    if selection.has(Group::Seeds) {
+        outcome = outcome.and(check("the simulator's other seeds", sim::check_other_seeds));
+    }
     if selection.has(Group::Canaries) {
         outcome = outcome.and(check("canaries", mutants::canaries));
     }
