@@ -1,10 +1,10 @@
 # From the repository's root:
 #
 #   docker build -f deploy/Dockerfile -t localhost/quoin:0.5.0 .
-#   docker build -f deploy/Dockerfile -t localhost/quoin-nfs:1 --target nfs .     (only for shares)
+#   docker build -f deploy/Dockerfile -t localhost/quoin-nfs:2 --target nfs .     (only for shares)
 #
 # The images have the same files as those of `cargo xtask image`. The tools come from Debian 12, because newer versions
-# of mkfs turn on features that older kernels cannot mount.
+# of mkfs turn on features that older kernels cannot mount. The NFS server comes from Debian 13's backports.
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends libcap2-bin python3-pip
 WORKDIR /src

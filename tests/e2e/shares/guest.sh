@@ -64,7 +64,7 @@ move() {
 
 # Starts the server as a container runtime would. Nobody reaches it yet.
 start() {
-    NODE_ADDRESS=192.0.2.99 nsenter --net=/run/netns/$pod unshare --mount sh -ec "
+    nsenter --net=/run/netns/$pod unshare --mount sh -ec "
         mount --rbind /pod/files /mnt; mount -o remount,bind,ro /mnt
         mount -t proc proc /mnt/proc; mount -t tmpfs tmp /mnt/tmp
         exec chroot /mnt setpriv --no-new-privs --bounding-set=-all,+$capabilities serve-share" >/tmp/$pod.log 2>&1 &
@@ -145,6 +145,30 @@ rival_is_refused() {
     rm -f /tmp/refused
     until [ -e /tmp/refused ]; do
         kill -0 $rival || return
+        sleep 0.5
+    done
+}
+
+# Linux asks for a directory's delegation when it checks one again that it has used.
+use_directory() {
+    grep -q Y /sys/module/nfsv4/parameters/directory_delegations && mkdir /writer/dir || return
+    for name in 1 2 3; do
+        touch /writer/dir/$name && stat --cached=never /writer/dir && ls -l /writer/dir || return
+    done
+}
+
+# Rewrites the list of clients as the image with tag 1 leaves it during a grace period.
+record_addresses() {
+    for client in /pod/files/share/clients/v4recov/*; do
+        rm -r "$client" && mkdir "${client%/*}/::ffff:$WRITER-${client##*/}" \
+            "${client%/*}/../v4old/::ffff:$GATEWAY-${client##*/}" || return
+    done
+}
+
+# Waits until the server has found that this many of its two clients have reclaimed their locks.
+reclaimed() {
+    until grep -F "reclaim complete($1) clid count(2)" /tmp/$pod.log; do
+        ! grep 'NOT IN GRACE' /tmp/$pod.log || grep -F "reclaim complete($1) clid count(2)" /tmp/$pod.log || return
         sleep 0.5
     done
 }

@@ -36,18 +36,39 @@ fn attempt(guest: &mut Guest, command: &str) -> Result<String, String> {
 }
 
 #[test]
-fn records_and_locks_survive_a_silent_death_and_a_move_to_the_clients_own_node() {
+fn records_and_locks_survive_a_silent_death_and_moves_to_and_from_the_clients_own_node() {
     let guest = &mut boot((0, 0));
     step(guest, "crash && move && silence_old_connection && start && connect $WRITER");
     step(guest, "writes && rival_is_refused");
     step(guest, "stop && move && start && connect $GATEWAY");
+    step(guest, "writes && rival_is_refused");
+    step(guest, "stop && move && start && connect $WRITER");
+    step(guest, "writes && rival_is_refused && finish");
+}
+
+#[test]
+fn a_client_that_asks_for_delegations_of_directories_is_served() {
+    let guest = &mut boot((6, 19));
+    step(guest, "use_directory");
+    step(guest, "crash && move && start && connect $WRITER");
+    step(guest, "writes && rival_is_refused && finish");
+}
+
+#[test]
+fn the_grace_period_waits_for_each_client_once_also_after_an_upgrade() {
+    let guest = &mut boot((0, 0));
+    step(guest, "crash && move && record_addresses && start");
+    step(guest, "ip -netns $pod route add blackhole $WRITER && connect $WRITER && reclaimed 1");
+    // This one has missed a grace period, so it may reclaim nothing.
+    step(guest, "crash && move && mkdir '/pod/files/share/clients/v4recov/(4:late)'");
+    step(guest, "start && connect $WRITER && reclaimed 2");
     step(guest, "writes && rival_is_refused && finish");
 }
 
 #[test]
 fn a_client_keeps_its_lock_if_servers_die_before_it_has_reclaimed() {
     let guest = &mut boot(RECENT);
-    // Ganesha by itself remembers a client for two starts.
+    // Ganesha by itself lets a client reclaim only after the first start.
     for _ in 0..3 {
         step(guest, "crash && move && start");
     }

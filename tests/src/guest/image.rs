@@ -100,7 +100,12 @@ fn unpacked(packages: &Packages) -> PathBuf {
     if !dir.exists() {
         fs::create_dir_all(&parent).expect("a directory");
         let new = tempfile::tempdir_in(parent).expect("a directory");
-        for package in [&packages.kernel, &packages.busybox] {
+        // Newer kernels have their files in two further packages.
+        let name = packages.kernel.file_name().expect("a package's name").to_string_lossy();
+        let parts =
+            ["binary", "modules"].map(|part| packages.kernel.with_file_name(name.replace("image", part)));
+        for package in parts.iter().filter(|part| part.exists()).chain([&packages.kernel, &packages.busybox])
+        {
             run(program("dpkg-deb", &["-x"]).arg(package).arg(new.path()), PATIENCE).ok();
         }
         fs::rename(new.keep(), &dir).expect("a new name");
@@ -166,7 +171,11 @@ pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs
         archive.finish()
     })();
     written.unwrap_or_else(|error: std::io::Error| panic!("{}: {error}", initramfs.display()));
-    find(&unpacked.join("boot"), |name| name.starts_with("vmlinuz-")).expect("a kernel in its package")
+    find(&unpacked.join("boot"), |name| name.starts_with("vmlinuz-"))
+        .or_else(|| {
+            entries(&within(&unpacked, "lib/modules")).find_map(|dir| find(&dir, |name| name == "vmlinuz"))
+        })
+        .expect("a kernel in its package")
 }
 
 /// A path in the unpacked packages. Newer packages have everything below `usr`.

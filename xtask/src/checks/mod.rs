@@ -49,7 +49,7 @@ fn obstacle(group: Group) -> Option<&'static str> {
         Group::Postgres | Group::Filesystems if !tools::may_mount() => {
             Some("needs root, /dev/fuse and loop devices")
         }
-        Group::Machines => tools::machines::obstacle(),
+        Group::Machines | Group::Pacemaker => tools::machines::obstacle(),
         Group::Upgrades | Group::Lifecycle if !released::is_in_history() => {
             Some("needs git's history (`git fetch --unshallow`)")
         }
@@ -119,8 +119,9 @@ fn groups_and_clusters(selection: &Selection) -> Outcome {
     }
     if selection.has(Group::Shares) {
         outcome = outcome.and(check("server for shares", chart::shares::pack_for_tests));
+        outcome = outcome.and(check("kernel for shares", tools::guest::fetch_for_shares));
     }
-    if selection.has(Group::Machines) || selection.has(Group::Lifecycle) {
+    if [Group::Machines, Group::Lifecycle, Group::Pacemaker].into_iter().any(|group| selection.has(group)) {
         outcome = outcome.and(check("system for containers", tools::machines::provide));
     }
     if selection.groups.iter().any(|group| group.needs_debian_guest()) {

@@ -1,7 +1,6 @@
 //! Collects the files of an image: single programs, their libraries and their licenses.
 //!
-//! They come from the packages of this system's release. Whole packages would be several times as large: the one for
-//! XFS alone brings Python and ICU.
+//! Whole packages would be several times as large: the one for XFS alone brings Python and ICU.
 
 use crate::tools::apt::{Apt, Suite};
 use crate::workspace::{self, at};
@@ -28,9 +27,9 @@ const LINKS: [(&str, &str); 8] = [
 ];
 
 /// Unpacks the packages and their dependencies, each into a directory with its name.
-fn unpack(programs: Programs, into: &Path) -> Result<Vec<PathBuf>, String> {
+fn unpack(suite: Suite, programs: Programs, into: &Path) -> Result<Vec<PathBuf>, String> {
     let names: Vec<_> = programs.iter().map(|(package, _)| *package).chain(["base-files"]).collect();
-    let mut files = Apt::new(Suite::Release)?.download_all(&names)?;
+    let mut files = Apt::new(suite)?.download_all(&names)?;
     files.sort();
     let unpack = |file: &PathBuf| {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -50,10 +49,15 @@ pub(super) struct Image<'a> {
 
 impl<'a> Image<'a> {
     /// Begins an image with these programs below `root`. Packages are unpacked in `scratch`.
-    pub(super) fn new(root: &'a Path, programs: Programs, scratch: &Path) -> Result<Self, String> {
+    pub(super) fn new(
+        root: &'a Path,
+        suite: Suite,
+        programs: Programs,
+        scratch: &Path,
+    ) -> Result<Self, String> {
         DIRS.iter().try_for_each(|dir| workspace::empty_dir(&root.join(dir)))?;
         LINKS.iter().try_for_each(|(link, to)| symlink(to, root.join(link))).map_err(at(root))?;
-        let image = Self { root, packages: unpack(programs, scratch)? };
+        let image = Self { root, packages: unpack(suite, programs, scratch)? };
         for name in programs.iter().flat_map(|(_, names)| *names) {
             let program = image.add(name, &["usr/bin", "usr/sbin", "bin", "sbin"], "usr/bin")?;
             image.add_libraries_of(&program)?;

@@ -2,6 +2,7 @@
 
 use super::files::{Image, Programs, copy};
 use super::oci::Settings;
+use crate::tools::apt::Suite;
 use crate::workspace;
 use std::path::Path;
 
@@ -9,24 +10,25 @@ use std::path::Path;
 pub(super) const SETTINGS: Settings = Settings {
     name: "quoin-nfs",
     title: "Quoin's NFS server",
-    tag: "1",
+    tag: "2",
     user: "0:0",
     entrypoint: "/usr/bin/serve-share",
 };
 
 const PROGRAMS: Programs = &[
-    ("coreutils", &["cat", "df", "du", "ls", "mkdir", "mkfifo", "sync"]),
+    ("coreutils", &["cat", "df", "du", "ls", "mkdir", "mkfifo", "mv", "rm", "sync"]),
     ("dash", &["dash"]),
     ("e2fsprogs", &["chattr"]),
-    ("nfs-ganesha", &["ganesha.nfsd"]),
-    ("nfs-ganesha-vfs", &[]),
+    // The versions in Debian 12 and 13 call `GET_DIR_DELEGATION` illegal, which Linux sends since 6.19.
+    ("nfs-ganesha/trixie-backports", &["ganesha.nfsd"]),
+    ("nfs-ganesha-vfs/trixie-backports", &[]),
 ];
 /// Ganesha's plugin for local filesystems, and what the C library loads to end a thread.
 const LOADED_LIBRARIES: [&str; 2] = ["libfsalvfs.so", "libgcc_s.so.1"];
 
 /// Writes the files below `root`. Packages are unpacked in `scratch`.
 pub(crate) fn write(root: &Path, scratch: &Path) -> Result<(), String> {
-    let image = Image::new(root, PROGRAMS, scratch)?;
+    let image = Image::new(root, Suite::Newest, PROGRAMS, scratch)?;
     LOADED_LIBRARIES.iter().try_for_each(|name| image.add_library(name))?;
     image.add("netconfig", &["etc"], "etc")?;
     copy(&workspace::root().join("deploy/nfs/serve-share"), &root.join("usr/bin/serve-share"))?;

@@ -4,6 +4,7 @@
 use super::USER;
 use super::files::{Image, Programs};
 use crate::package;
+use crate::tools::apt::Suite;
 use crate::workspace::{self, at};
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -26,7 +27,7 @@ const LINKS: [(&str, &str); 2] = [("usr/bin/mkfs.ext4", "mke2fs"), ("usr/bin/mod
 
 /// Writes the files below `root`. Packages are unpacked in `scratch`.
 pub(super) fn write(root: &Path, program: &Path, scratch: &Path) -> Result<(), String> {
-    let image = Image::new(root, PROGRAMS, scratch)?;
+    let image = Image::new(root, Suite::Release, PROGRAMS, scratch)?;
     LINKS.iter().try_for_each(|(link, to)| symlink(to, root.join(link))).map_err(at(root))?;
     image.add_libraries_of(&package::stripped(program, &root.join("usr/bin"))?)?;
     LOADED_LIBRARIES.iter().try_for_each(|name| image.add_library(name))?;

@@ -15,13 +15,15 @@ const DEBIAN: (&str, &str) = ("http://deb.debian.org/debian", "trixie");
 /// What source lists may use instead of a release's name.
 const ALIASES: [&str; 5] = ["stable", "oldstable", "oldoldstable", "testing", "unstable"];
 
-/// A set of packages for the system's release.
+/// A set of packages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Suite {
-    /// The release's own packages.
+    /// Those of the system's release.
     Release,
     /// Newer packages, built for the release.
     Backports,
+    /// Debian 13 with its backports, whatever the system is. `PACKAGE/trixie-backports` asks for a backport.
+    Newest,
 }
 
 /// A line of a source list.
@@ -32,7 +34,13 @@ struct Source {
     components: Vec<&'static str>,
 }
 
-/// Apt for a single suite, with its lists up to date.
+impl Source {
+    fn backports(self) -> Self {
+        Self { suite: self.suite + "-backports", ..self }
+    }
+}
+
+/// Apt for one set of packages, with its lists up to date.
 pub(crate) struct Apt {
     options: Vec<String>,
     archives: PathBuf,
@@ -41,38 +49,49 @@ pub(crate) struct Apt {
 impl Apt {
     /// Uses the site from which the system gets its own packages.
     pub(crate) fn new(suite: Suite) -> Result<Self, String> {
-        let mut source = own_source()?;
-        if suite == Suite::Backports {
-            source.suite += "-backports";
+        let source = own_source()?;
+        let distribution = about_system("ID");
+        let keyring = keyring(Path::new("/"), &distribution);
+        match suite {
+            Suite::Release => Self::update(&[source], &keyring),
+            Suite::Backports => Self::update(&[source.backports()], &keyring),
+            Suite::Newest if distribution == "debian" => Self::newest(&source.site, &keyring),
+            Suite::Newest => Self::update(&[source], &keyring)?.for_debian(),
         }
-        Self::update(&source, &keyring(Path::new("/"), &about_system("ID")))
     }
 
     /// Uses Debian's own site from another distribution, which vouches for Debian's keys with a package.
     pub(super) fn for_debian(&self) -> Result<Self, String> {
         let keys = super::dir().join("debian-keys");
         super::fetch(&keys, |dir| self.extract("debian-archive-keyring", dir))?;
-        let source =
-            Source { site: DEBIAN.0.to_owned(), suite: DEBIAN.1.to_owned(), components: vec!["main"] };
-        Self::update(&source, &keyring(&keys, "debian"))
+        Self::newest(DEBIAN.0, &keyring(&keys, "debian"))
     }
 
-    fn update(source: &Source, keyring: &Path) -> Result<Self, String> {
-        let apt = Self::prepare(&super::dir().join("apt").join(&source.suite), source, keyring)
-            .map_err(|error| format!("cannot prepare apt's lists of {}: {error}", source.suite))?;
+    fn newest(site: &str, keyring: &Path) -> Result<Self, String> {
+        let source =
+            || Source { site: site.to_owned(), suite: DEBIAN.1.to_owned(), components: vec!["main"] };
+        Self::update(&[source(), source().backports()], keyring)
+    }
+
+    fn update(sources: &[Source], keyring: &Path) -> Result<Self, String> {
+        let name = Vec::from_iter(sources.iter().map(|source| source.suite.as_str())).join("+");
+        let apt = Self::prepare(&super::dir().join("apt").join(&name), sources, keyring)
+            .map_err(|error| format!("cannot prepare apt's lists of {name}: {error}"))?;
         workspace::run(apt.command("apt-get").args(["update", "-qq"]))?;
         Ok(apt)
     }
 
-    fn prepare(dir: &Path, source: &Source, keyring: &Path) -> std::io::Result<Self> {
+    fn prepare(dir: &Path, lines: &[Source], keyring: &Path) -> std::io::Result<Self> {
         let (lists, archives) = (dir.join("lists"), dir.join("archives"));
         fs::create_dir_all(lists.join("partial"))?;
         fs::create_dir_all(archives.join("partial"))?;
         let (sources, status) = (dir.join("sources.list"), dir.join("status"));
         let signed =
             if keyring.exists() { format!("[signed-by={}] ", keyring.display()) } else { String::new() };
-        let Source { site, suite, components } = source;
-        fs::write(&sources, format!("deb {signed}{site} {suite} {}\n", components.join(" ")))?;
+        let line = |Source { site, suite, components }: &Source| {
+            format!("deb {signed}{site} {suite} {}\n", components.join(" "))
+        };
+        fs::write(&sources, lines.iter().map(line).collect::<String>())?;
         // An empty status file: apt sees no installed packages, so none can conflict.
         fs::write(&status, "")?;
         let places = [

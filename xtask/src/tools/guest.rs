@@ -11,6 +11,8 @@ const KERNEL: &str = "linux-image-cloud-amd64";
 const BUSYBOX: &str = "busybox-static";
 /// Besides the kernel of the system's release, some tests need one of at least this version.
 const RECENT: (u32, u32) = (6, 12);
+/// From this version on, the NFS client asks for delegations of directories.
+const FOR_SHARES: (u32, u32) = (6, 19);
 
 /// Downloads the packages that are missing.
 pub(super) fn fetch() -> Result<(), String> {
@@ -37,15 +39,29 @@ fn fetch_into(dir: &Path) -> Result<(), String> {
     if !has_busybox || !has_kernel(&names, any) {
         let own = Apt::new(Suite::Release)?;
         // Ubuntu packs its kernels in another way, and tests should not depend on how it configures them.
-        let release = if kernel(&own).is_ok() { own } else { own.for_debian()? };
+        let release = if kernel(&own, KERNEL).is_ok() { own } else { own.for_debian()? };
         release.download(BUSYBOX, dir)?;
-        release.download(&kernel(&release)?, dir)?;
+        release.download(&kernel(&release, KERNEL)?, dir)?;
     }
     if !has_kernel(&self::names(dir), RECENT) {
         let backports = Apt::new(Suite::Backports)?;
-        backports.download(&kernel(&backports)?, dir)?;
+        backports.download(&kernel(&backports, KERNEL)?, dir)?;
     }
     Ok(())
+}
+
+/// Downloads the further kernel that the group `shares` needs, if it is missing.
+pub(crate) fn fetch_for_shares() -> Result<(), String> {
+    let dir = workspace::target().join("quoin-guest");
+    if has_kernel(&names(&dir), FOR_SHARES) {
+        return Ok(());
+    }
+    let apt = Apt::new(Suite::Newest)?;
+    let image = kernel(&apt, &format!("{KERNEL}/trixie-backports"))?;
+    // The files are in the first two. The last one shows that the download is complete.
+    ["binary", "modules", "image"]
+        .iter()
+        .try_for_each(|part| apt.download(&image.replace("image", part), &dir))
 }
 
 fn names(dir: &Path) -> Vec<String> {
@@ -65,9 +81,9 @@ fn version(name: &str) -> Option<(u32, u32)> {
 }
 
 /// The name of the kernel's own package.
-fn kernel(apt: &Apt) -> Result<String, String> {
-    let mut packages = apt.dependencies(KERNEL)?.into_iter();
-    packages.find(|name| version(name).is_some()).ok_or_else(|| format!("apt knows no package {KERNEL}"))
+fn kernel(apt: &Apt, newest: &str) -> Result<String, String> {
+    let mut packages = apt.dependencies(newest)?.into_iter();
+    packages.find(|name| version(name).is_some()).ok_or_else(|| format!("apt knows no package {newest}"))
 }
 
 #[cfg(test)]

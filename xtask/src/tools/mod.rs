@@ -7,7 +7,7 @@ pub(crate) mod apt;
 pub(crate) mod backups;
 pub(crate) mod chart;
 pub(crate) mod conda;
-mod guest;
+pub(crate) mod guest;
 pub(crate) mod iscsi;
 pub(crate) mod machines;
 pub(crate) mod python;
@@ -27,6 +27,7 @@ pub(crate) fn all() -> Result<(), String> {
     for_full_run()?;
     if machines::obstacle_to_building().is_none() {
         machines::provide_for_guests()?;
+        guest::fetch_for_shares()?;
     }
     if machines::obstacle_to_emulating().is_none() {
         machines::provide_for_emulating()?;

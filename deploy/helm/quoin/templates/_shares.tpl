@@ -11,7 +11,7 @@
 
 {{/* The tag does not follow Quoin's version, so that an upgrade leaves the servers running. */}}
 {{- define "quoin.shareImage" -}}
-{{ (.Values.shareImage).repository | default (print .Values.image.repository "-nfs") }}:{{ (.Values.shareImage).tag | default "1" }}
+{{ (.Values.shareImage).repository | default (print .Values.image.repository "-nfs") }}:{{ (.Values.shareImage).tag | default "2" }}
 {{- end -}}
 
 {{/* With the name `quoin`, the servers would fall under Quoin's own NetworkPolicy, and be admitted by it. */}}
@@ -37,6 +37,11 @@ NFS_CORE_PARAM {
     Plugins_Dir = /usr/lib;
     {{- /* File handles must stay valid when the volume comes back under another device number. */}}
     fsid_device = false;
+    {{- /* That would take the capability SYS_RESOURCE. */}}
+    Allow_Set_Io_Flusher_Fail = true;
+}
+GRPC {
+    Grpc_Enable = false;
 }
 NFS_KRB5 {
     Active_krb5 = false;
@@ -48,9 +53,15 @@ NFSv4 {
     Server_Scope = "quoin-share-{{ first . }}";
     RecoveryBackend = fs;
     RecoveryRoot = /share/clients;
+    {{- /* Most network plugins show a node under another address while the server runs on it. */}}
+    RecoverySkipIp = true;
     {{- /* A dead machine sends no reset, so the grace period must outlast the timeouts in the mount options. */}}
     Lease_Lifetime = 20;
     Grace_Period = 45;
+    {{- /* The grace period must not end in the middle of a reclaim. */}}
+    Sticky_Grace = true;
+    {{- /* Otherwise a dead client stays on record for a day, and the next grace period waits for it. */}}
+    Expired_Client_Threshold = 0;
     Only_Numeric_Owners = true;
     UseGetpwnam = true;
 }

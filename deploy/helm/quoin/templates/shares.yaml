@@ -81,6 +81,7 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ $share.resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi")) | toJson }}
           env:
+            {{- /* Only the image with tag 1 reads this, which shareImage may still name. */}}
             - {name: NODE_ADDRESS, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
           # No probe may kill a server that only waits for its disk.
           readinessProbe:
