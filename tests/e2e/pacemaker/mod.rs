@@ -3,6 +3,7 @@
 mod actions;
 mod client;
 mod failover;
+mod quorum;
 
 use quoin_e2e::guest::{self, HOST};
 use quoin_e2e::{Cluster, Guest, Roles};

@@ -8,7 +8,9 @@ use std::process::Command;
 
 /// Beyond the essential ones.
 const PACKAGES: &str = "systemd-sysv,udev,dbus,passwd,e2fsprogs,xfsprogs,fdisk,iproute2,procps,nftables,openssh-server,\
-                        curl,jq,libnbd-bin";
+                        curl,jq,libnbd-bin,pacemaker,pacemaker-cli-utils,corosync,corosync-qdevice,corosync-qnetd";
+/// Units of those packages that run only if a test starts them.
+const DISABLED: [&str; 4] = ["pacemaker", "corosync", "corosync-qdevice", "corosync-qnetd"];
 /// The same for guests.
 const GUEST_PACKAGES: &str = "mount,kmod,udev,iproute2,procps,psmisc,e2fsprogs,fdisk,socat,jq,nftables,perl,libjson-perl,\
                               lvm2,nfs-common,qemu-utils,pacemaker,pacemaker-cli-utils,corosync,resource-agents,postgresql";
@@ -57,7 +59,12 @@ fn can_kill_cgroups() -> bool {
 /// Provides the containers' system, as a directory.
 pub(crate) fn provide() -> Result<(), String> {
     system::provide(system::FOR_MACHINES, "the tests in containers")?;
-    build("machine", &apt::source()?.1, PACKAGES, |root| Ok(root.to_owned()))
+    build("machine", &apt::source()?.1, PACKAGES, |root| {
+        workspace::output(
+            Command::new("/usr/sbin/chroot").arg(root).args(["systemctl", "disable"]).args(DISABLED),
+        )?;
+        Ok(root.to_owned())
+    })
 }
 
 /// Provides the guests' system, as the image of a disk.
