@@ -222,7 +222,9 @@ async fn heartbeats(gateway: Rc<Gateway>) {
 /// Reports that the gateway stops, which frees its name. It stops even if that fails.
 pub(super) async fn say_goodbye(shell: &Shell) {
     let last = with_host(shell.control.borrow().goodbye(&shell.core.borrow()));
-    let call = shell.managers.agent(async |mut client| client.gateway_heartbeat(last.clone()).await);
+    let call = shell.managers.heartbeat(GOODBYE_MAX, async |mut client| {
+        Ok(client.gateway_heartbeat(last.clone()).await?.into_inner())
+    });
     if !matches!(tokio::time::timeout(GOODBYE_MAX, call).await, Ok(Ok(_))) {
         tracing::debug!("could not tell the cluster managers that this gateway stops");
     }

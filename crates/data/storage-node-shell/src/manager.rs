@@ -82,7 +82,9 @@ fn answer(shell: &Shell, question: &Question) {
 /// Tells the managers that the node stops. It stops even if nobody answers.
 pub(super) async fn say_goodbye(shell: &Shell) {
     let Some(last) = with_agent(shell, |agent, node| agent.goodbye(node, clock::now())) else { return };
-    let call = shell.managers.agent(async |mut client| client.node_heartbeat(last.clone()).await);
+    let call = shell.managers.heartbeat(GOODBYE_MAX, async |mut client| {
+        Ok(client.node_heartbeat(last.clone()).await?.into_inner())
+    });
     if !matches!(tokio::time::timeout(GOODBYE_MAX, call).await, Ok(Ok(_))) {
         tracing::debug!("could not tell any cluster manager that this node stops");
     }

@@ -13,6 +13,7 @@ pub mod membership;
 mod movers;
 pub mod names;
 mod pages;
+mod patience;
 mod peers;
 mod refusal;
 mod request_id;

@@ -1,14 +1,18 @@
 //! Calls to the cluster managers.
 //!
 //! Any manager serves any request (it forwards to the leader), so a client only needs one that is alive. [`Managers`]
-//! remembers the last one that worked, and moves on to the next when a call fails for want of a connection. It learns
+//! remembers the last one that worked, and moves on to the next when that one cannot be reached or hangs. It learns
 //! the present members from their answers, and treats managers of an abandoned history as unavailable (rule C7).
 
 use crate::headers::Link;
+use crate::patience::{Patience, until_hung};
 use crate::peers::{Peer, Peers, Preferred};
 use crate::{AgentClient, ClusterClient, IdentityClient, Refusal, RequestId};
+use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Trust, Volume, WatchTrustRequest};
+use quoin_api::v1::{
+    CheckSharingRequest, HeartbeatReply, ListVolumesRequest, Trust, Volume, WatchTrustRequest,
+};
 use quoin_disk::Dir;
 use quoin_identity::Security;
 use std::collections::BTreeMap;
@@ -22,8 +26,6 @@ use tonic::{Code, Response, Status, Streaming};
 
 /// See [`Managers::call`].
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(500);
-/// As the delay before the next manager is asked: only when the previous one has failed.
-const AFTER_FAILURE: Duration = Duration::MAX;
 /// The longest reply that is accepted. `quoin status` has the longest: about 0.4 KiB for each volume of three copies,
 /// and 0.1 KiB for each further copy of a segment.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
@@ -133,7 +135,7 @@ impl Managers {
         self.fail_over(
             &self.inner.current,
             |peer| &peer.calls,
-            AFTER_FAILURE,
+            Patience::UnlessHung,
             |_, link| call(attempt(link, &id)),
         )
         .await
@@ -217,7 +219,10 @@ impl Managers {
     {
         let id = RequestId::new(self.delegation.clone())?;
         let call = move |_: Arc<Peer>, link: Link| method(link, &id, request.clone());
-        match self.fail_over(&self.inner.current, |peer| &peer.calls, ask_next_after, call).await {
+        match self
+            .fail_over(&self.inner.current, |peer| &peer.calls, Patience::For(ask_next_after), call)
+            .await
+        {
             Err(status) if is_unreachable(&status) && !is_distrust(&status) => {
                 Err(Status::unavailable(format!("no cluster manager answers: {}", status.message())))
             }
@@ -254,7 +259,7 @@ impl Managers {
         let ask = |_: Arc<Peer>, link: Link| {
             call(AgentClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX))
         };
-        self.fail_over(&self.inner.current, |peer| &peer.calls, AFTER_FAILURE, ask)
+        self.fail_over(&self.inner.current, |peer| &peer.calls, Patience::UnlessHung, ask)
             .await
             .map(|(answer, _)| answer)
     }
@@ -277,7 +282,8 @@ impl Managers {
                 })
             }
         };
-        let (reply, _) = self.fail_over(heartbeats, |peer| &peer.calls, AFTER_FAILURE, ask).await?;
+        let (reply, _) =
+            self.fail_over(heartbeats, |peer| &peer.calls, Patience::For(Duration::MAX), ask).await?;
         // The leader's address may not be reachable from here. Unless it is a configured one, heartbeats stay with the
         // manager that answered.
         if peers.is_configured(&reply.leader) {
@@ -298,7 +304,7 @@ impl Managers {
             .fail_over(
                 &self.inner.current,
                 |peer| &peer.streams,
-                AFTER_FAILURE,
+                Patience::UnlessHung,
                 |_, link| call(agent_over(link)),
             )
             .await?;
@@ -312,8 +318,9 @@ impl Managers {
             let mut client = identity_attempt(link, &id);
             async move { client.watch_trust(WatchTrustRequest {}).await }
         };
-        let (reply, peer) =
-            self.fail_over(&self.inner.current, |peer| &peer.calls, ASK_NEXT_AFTER, open).await?;
+        let (reply, peer) = self
+            .fail_over(&self.inner.current, |peer| &peer.calls, Patience::For(ASK_NEXT_AFTER), open)
+            .await?;
         Ok(self.watching(reply.into_inner(), &peer))
     }
 
@@ -332,12 +339,12 @@ impl Managers {
     }
 
     /// Asks each manager at most once, and returns the first answer and who gave it. The next one is asked when an attempt
-    /// fails, or after `ask_next_after`. Earlier attempts continue meanwhile.
+    /// fails, or when `patience` has run out. Earlier attempts continue meanwhile.
     async fn fail_over<T, F>(
         &self,
         preferred: &Preferred,
         channel: fn(&Peer) -> &Channel,
-        ask_next_after: Duration,
+        patience: Patience,
         call: impl Fn(Arc<Peer>, Link) -> F,
     ) -> Result<(T, Arc<Peer>), Status>
     where
@@ -356,9 +363,10 @@ impl Managers {
                 let answer = call(peer.clone(), link.clone());
                 attempts.push(async move { (peers.accept(&peer, &link, answer.await).await, index, link) });
             }
-            let Ok(Some((answer, index, link))) = tokio::time::timeout(ask_next_after, attempts.next()).await
-            else {
-                continue;
+            let (answer, index, link) = tokio::select! {
+                biased;
+                Some(ended) = attempts.next() => ended,
+                () = self.run_out(patience, &all[unasked.start - 1], &all[unasked.clone()]) => continue,
             };
             match answer {
                 Err(status) if is_distrust(&status) => refusal = Some(status),
@@ -378,6 +386,26 @@ impl Managers {
         }
         let status = refusal.inspect(|status| self.note_refusal(status)).or(failure);
         Err(status.expect("there is at least one manager"))
+    }
+
+    /// Ends when it is time to ask one of the `others`. It is boxed, so that it is not compiled into every call.
+    fn run_out<'a>(
+        &'a self,
+        patience: Patience,
+        awaited: &'a Arc<Peer>,
+        others: &'a [Arc<Peer>],
+    ) -> BoxFuture<'a, ()> {
+        // The cheapest request that every role may make, and that goes all the way to the leader. Even a refusal shows
+        // that the manager works.
+        let check = |peer: &Arc<Peer>| {
+            let mut client = ClusterClient::new(self.inner.peers.link(&peer.calls));
+            async move { !client.check_sharing(CheckSharingRequest {}).await.is_err_and(|it| is_unreachable(&it)) }.boxed()
+        };
+        match patience {
+            _ if others.is_empty() => std::future::pending().boxed(),
+            Patience::For(time) => tokio::time::sleep(time).boxed(),
+            Patience::UnlessHung => until_hung(awaited, others, check).boxed(),
+        }
     }
 
     /// Most callers just try again, so a refusal is logged here, once.
