@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::nbd::{Command, NbdError};
-use quoin_e2e::processes::Signal;
+use quoin_e2e::processes::{Signal, memory};
 use quoin_e2e::{Cluster, Dev, Nbd, Roles, until};
 use std::time::Duration;
 
@@ -92,6 +92,39 @@ fn requests_left_in_a_connection_are_dropped_once_another_has_replaced_it() {
     for mut other in [of_another, of_another_export] {
         assert_eq!(other.read(0, 4096).unwrap(), [2; 4096], "another client's connection must still work");
     }
+}
+
+#[test]
+fn clients_that_keep_reconnecting_do_not_fill_the_gateways_memory() {
+    let mut roles = Roles::start();
+    roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
+    let gateway = roles.start_gateway_with("gateway-a", "in_flight_max = '4MiB'");
+    Nbd::open(gateway, "v").unwrap().write_fua(0, &[1; 4096]).unwrap();
+    let gone = ["node-1", "node-2"];
+    gone.iter().for_each(|node| roles.kill(node));
+    gone.iter().for_each(|node| roles.until_missed(node));
+    let pid = roles.pid("gateway-a");
+    let before = memory(pid).0;
+    let name = b"one client, its connection 0";
+    let data = vec![2; 8 << 20];
+    let mut left_open = Vec::new();
+    for (is_named, hangs_up) in [(true, false), (false, true), (false, false)] {
+        for _ in 0..50 {
+            let mut nbd =
+                if is_named { Nbd::open_named(gateway, "v", name) } else { Nbd::open(gateway, "v") }.unwrap();
+            let sent = nbd.send(Command::Write { fua: false }, 0, &data);
+            assert!(sent.is_ok() || !is_named, "{sent:?}");
+            left_open.extend((!hangs_up).then_some(nbd));
+        }
+        let grown_mib = memory(pid).0.saturating_sub(before) >> 20;
+        assert!(grown_mib < 200, "{grown_mib} MiB; named: {is_named}, hangs up: {hangs_up}");
+    }
+
+    let mut last = Nbd::open_named(gateway, "v", name).unwrap();
+    last.send(Command::Write { fua: true }, 32 << 20, &[3; 4096]).unwrap();
+    gone.iter().for_each(|node| roles.start_again("storage-node", node));
+    last.receive().unwrap().1.unwrap();
+    assert_eq!(Nbd::open(gateway, "v").unwrap().read(32 << 20, 4096).unwrap(), [3; 4096]);
 }
 
 /// An error would be wrong: the request may have been carried out, and the client's disk is not damaged.

@@ -61,6 +61,14 @@ impl Clients {
         id
     }
 
+    /// Disconnects the clients that a clogged volume need not wait for. Returns whether it takes another one.
+    pub(super) fn make_room(&self, core: &Core, new: &Connection) -> bool {
+        let (closed, may_enter) =
+            self.links.borrow_mut().make_room(core, new, |link| link.socket.has_hung_up());
+        disconnect(&closed);
+        may_enter
+    }
+
     pub(super) fn remove(&self, id: ClientId) {
         self.links.borrow_mut().remove(id);
     }

@@ -96,6 +96,8 @@ pub(super) enum Ended {
     Displaced,
     #[error("it made no progress while memory for clients was short")]
     Stalled,
+    #[error("its volume does not answer, and holds too many requests of earlier connections")]
+    Clogged,
     #[error("it did not fetch its last answers")]
     Unfetched,
     #[error("another connection has replaced it, or its volume's attachment has ended or changed")]
@@ -112,7 +114,7 @@ impl Ended {
             Self::Tls(_) => Some(TurnedAway::Tls),
             Self::Slow => Some(TurnedAway::Handshake),
             Self::Displaced => Some(TurnedAway::Displaced),
-            Self::Stalled => Some(TurnedAway::Stalled),
+            Self::Stalled | Self::Clogged => Some(TurnedAway::Stalled),
             Self::Socket(_) | Self::Unfetched | Self::Fenced | Self::Revoked => None,
         }
     }
@@ -128,6 +130,9 @@ impl Client {
     ) -> Result<Self, Ended> {
         let current = shell.control.borrow().describe(&shell.core.borrow(), volume.id);
         let connection = Connection::to_volume(volume, current, terms).ok_or(Ended::Fenced)?;
+        if !shell.clients.make_room(&shell.core.borrow(), &connection) {
+            return Err(Ended::Clogged);
+        }
         Ok(Self::new(shell, connection, volume.is_encrypted, caller))
     }
 
@@ -359,11 +364,18 @@ impl Drop for Client {
         // The answers of this turn may not have been sent yet.
         self.link.flush();
         self.shell.clients.remove(self.id);
-        if let Opened::Snapshot(of) = self.link.connection.opened() {
-            self.shell.handle(|core, now| {
+        match self.link.connection.opened() {
+            Opened::Snapshot(of) => self.shell.handle(|core, now| {
                 self.withdraw(core, |_| true);
                 core.close_snapshot(of, now);
-            });
+            }),
+            // U7. A target withdraws the commands of its sessions itself.
+            Opened::Volume(id)
+                if self.link.pace == Pace::Socket && self.shell.core.borrow().has_backlog(id) =>
+            {
+                self.shell.handle(|core, _| self.withdraw(core, |_| true));
+            }
+            Opened::Volume(_) => {}
         }
         self.shell.may_have_news.notify_one();
     }

@@ -1,4 +1,4 @@
-//! Decides which clients may use what they have opened, and which must be disconnected (rules U1 to U6, T5 and T6).
+//! Decides which clients may use what they have opened, and which must be disconnected (rules U1 to U7, T5 and T6).
 //! It has no sockets: it closes a [`Connection`] to requests, and returns it to the shell, which may take
 //! its time to end it.
 
@@ -190,6 +190,28 @@ impl<L: HasConnection> Connections<L> {
         self.last += 1;
         self.links.insert(ClientId(self.last), link);
         (ClientId(self.last), replaced)
+    }
+
+    /// U7: before another client is added to a volume that is clogged, closes the connections of those that have hung up.
+    /// Also returns whether the new one may come in.
+    #[must_use]
+    pub fn make_room(
+        &mut self,
+        core: &Core,
+        new: &Connection,
+        has_hung_up: impl Fn(&L) -> bool,
+    ) -> (Vec<Rc<L>>, bool) {
+        let volume = match new.opened {
+            Opened::Volume(id) if new.terms.nbd_peer.is_some() && core.is_clogged(id) => id,
+            _ => return (Vec::new(), true),
+        };
+        let closed = self.close_links(|other| other.connection().uses(volume) && has_hung_up(other));
+        // A named connection replaces its predecessor, so those do not add up. Without any client, one of two copies
+        // would not continue alone.
+        let may_enter = !core.is_overrun(volume)
+            || new.terms.identity.is_some()
+            || !self.all().any(|link| link.connection().uses(volume) && link.connection().is_open());
+        (closed, may_enter)
     }
 
     /// A client has gone.

@@ -5,6 +5,7 @@
 //! `on_…` functions, and clients' requests with [`Core::submit`]. After each batch of calls, carry out
 //! [`Core::outputs`], and set the timer for [`Core::tick`] to [`Core::next_tick`].
 
+mod backlog;
 mod buffers;
 mod exports;
 mod figures;

@@ -167,6 +167,10 @@ impl Volume {
         self.requests.in_flight_bytes + self.throttle.queued_bytes()
     }
 
+    pub(super) fn unanswered(&self) -> usize {
+        self.requests.open.len()
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         !self.requests.open.is_empty()
             || self.snapshots.pauses.is_waiting()
