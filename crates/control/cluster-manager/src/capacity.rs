@@ -5,8 +5,9 @@ use crate::view::View;
 use crate::{excluded, problems};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
+use quoin_cluster::planner::away::Away;
 use quoin_cluster::planner::{capacity, placement};
-use quoin_cluster::{Placement, Refusal, rules};
+use quoin_cluster::{Placement, Refusal, VolumeSettings, rules};
 use quoin_types::BLOCK_BYTES;
 use quoin_types::limits::VOLUME_BYTES_MAX;
 
@@ -20,6 +21,9 @@ pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v
         given => replicas_or_default(given),
     };
     rules::check_replicas(replicas)?;
+    let is_pair = request.replicas == 0 && replicas == 2;
+    let min_replicas = Some(request.min_replicas.max(is_pair.into())).filter(|min| *min > 0);
+    let settings = VolumeSettings { min_replicas, ..VolumeSettings::with_replicas(replicas) };
     let grown = request.volume.as_ref().map(|volume| referred_to(view.state, Some(volume))).transpose()?;
     let (wanted, candidates) =
         (Placement::from_message(request.placement).unwrap_or_default(), view.candidates());
@@ -28,13 +32,14 @@ pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v
     }
     let loads = placement::loads(view.state, &candidates.online, &wanted);
     let nodes = loads.len();
+    let copies = Away::new(view.state, &loads, &wanted).first_copies(&settings) as usize;
     let room = match grown {
         Some(volume) => capacity::largest_growth(loads, volume, &view.live.copy_sizes()),
-        None => capacity::largest_volume(&loads, replicas as usize),
+        None => capacity::largest_volume(&loads, copies),
     };
     let has = grown.map_or(0, |volume| volume.growing_to_bytes.unwrap_or(volume.size_bytes));
     let allowed = view.state.allowance(&request.name, replicas).saturating_add(has);
-    let limit = if room == 0 && nodes < replicas as usize {
+    let limit = if room == 0 && nodes < copies {
         let refusal = Refusal::TooFewNodes { replicas, candidates: nodes };
         let Refused { message, hint, .. } = excluded::explain(view, refusal, &wanted);
         format!("{message}: {hint}")
@@ -53,6 +58,6 @@ pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v
         )
     };
     let bytes = room.min(allowed).max(has).min(VOLUME_BYTES_MAX);
-    let full = room == 0 && nodes >= replicas as usize;
+    let full = room == 0 && nodes >= copies;
     Ok(Some(v1::Capacity { bytes: bytes - bytes % BLOCK_BYTES, full, limit }))
 }

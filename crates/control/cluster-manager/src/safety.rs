@@ -103,7 +103,7 @@ impl Safety {
             let sound = count(&is_sound).good;
             good_copies = good_copies.min(sound as u32);
             is_unknown |= !damaged.is_empty() && sound == 0;
-            lacks_majority |= !count(&is_there).has_majority();
+            lacks_majority |= !count(&is_there).has_majority() && !message.continues_on_demand;
             is_unknown |= count(&may_be_good) != count(&is_good);
             for node in half.iter().filter(|copy| may_be_good(copy)).map(|copy| NodeId(copy.node)) {
                 let stops = |other| view.state.stop_together(node, other);

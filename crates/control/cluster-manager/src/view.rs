@@ -2,6 +2,7 @@
 //! one subject to [`View`].
 
 pub(crate) mod absence;
+mod awaited_nodes;
 pub(crate) mod backups;
 pub(crate) mod candidates;
 pub(crate) mod faults;
@@ -10,6 +11,7 @@ pub(crate) mod lineage;
 mod lost;
 pub(crate) mod members;
 mod movers;
+mod pairs;
 mod policies;
 mod replaced;
 pub(crate) mod restores;
@@ -91,6 +93,7 @@ impl View<'_> {
             space: self.live.space_of(self.state, volume),
             unchecked: volume.dirty && volume.attachment.is_none(),
             comparison: self.comparison(volume),
+            continues_on_demand: self.continues_on_demand(volume),
             ..stored_volume(volume, segments)
         };
         if !segments.is_empty() {
@@ -106,6 +109,7 @@ impl View<'_> {
         }
         if let (Some(attachment), Some(stored)) = (&mut message.attachment, &volume.attachment) {
             self.fill_attachment(attachment, stored, report);
+            attachment.available |= message.continues_on_demand;
             attachment.ignores_limits = self.ignoring_limits(volume).is_some();
         }
         message
@@ -256,6 +260,7 @@ impl View<'_> {
             (None, Presence::Unreachable) => (v1::NodeHealth::Unreachable, self.absence(node.id)),
         };
         v1::Node {
+            awaited_by: String::new(),
             id: node.id.0,
             name: node.name.clone(),
             data_address: node.data_address.clone(),
@@ -286,6 +291,7 @@ impl View<'_> {
     /// Like [`View::node`], for an answer about this node alone, which also says whether it can be refilled.
     pub fn single_node(&self, node: &Node) -> v1::Node {
         let mut message = self.node(node);
+        message.awaited_by = self.volume_awaiting(node).map(|volume| volume.name.clone()).unwrap_or_default();
         if let Some(drain) = &mut message.drain {
             let why = (drain.copies > 0).then(|| drain::why_not_refillable(self, node)).flatten();
             (drain.refillable, drain.not_refillable) = (Some(why.is_none()), why.unwrap_or_default());

@@ -123,6 +123,8 @@ features! {
     Expiry = V7, "`--keep-deleted`";
     /// The copies of volumes are compared.
     Comparisons = V8, "comparing copies";
+    /// New segments begin with fewer copies while machines are away, and copies are moved apart afterwards.
+    Outages = V8, "creating volumes while a machine is down";
     /// Disks may record lost blocks, and a copy that may have those is kept when it is replaced.
     LostBlocks = V8;
     /// The state records how far segments have durably come.

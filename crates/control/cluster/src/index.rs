@@ -75,6 +75,8 @@ pub(crate) struct Index {
     pub(crate) tended: BTreeSet<VolumeId>,
     /// Volumes that may continue with one of two copies.
     pub(crate) shrinkable: BTreeSet<VolumeId>,
+    /// Volumes with copies that should be further apart.
+    pub(crate) crowded: BTreeSet<VolumeId>,
     /// Volumes in a group of snapshots that is not ready yet.
     pub(crate) grouped: BTreeSet<VolumeId>,
     /// Tombstones.
@@ -117,7 +119,7 @@ impl Index {
     fn add(&mut self, volume: &Volume, nodes: &BTreeMap<NodeId, Node>, revision: u64) {
         let outline = Outline::of(volume, nodes);
         let is_tended = volume.is_tended() || outline.is_wiped;
-        self.outlines.insert(volume.id, outline);
+        self.set_outline(volume.id, outline);
         for gateway in volume.sharers() {
             let at = self.by_gateway.entry(gateway.clone()).or_default();
             at.shared.insert(volume.id);
@@ -149,8 +151,15 @@ impl Index {
         }
     }
 
+    fn set_outline(&mut self, id: VolumeId, outline: Outline) {
+        self.crowded.remove(&id);
+        self.crowded.extend(outline.crowded_into.iter().any(Option::is_some).then_some(id));
+        self.outlines.insert(id, outline);
+    }
+
     fn remove(&mut self, volume: &Volume, revision: u64) {
         self.outlines.remove(&volume.id);
+        self.crowded.remove(&volume.id);
         self.grouped.remove(&volume.id);
         for gateway in volume.sharers() {
             let at = self.by_gateway.entry(gateway.clone()).or_default();
@@ -271,13 +280,13 @@ impl State {
         }
     }
 
-    /// A node is on another machine, and those that stop with it may be, too. Their copies may have new neighbours.
+    /// A node has another machine or zone, and those that stop with it may, too. Their copies may have new neighbours.
     pub(crate) fn regroup(&mut self, node: NodeId) {
         let nodes = self.nodes.keys().filter(|other| self.stop_together(node, **other));
         let volumes: BTreeSet<VolumeId> =
             nodes.flat_map(|node| self.volumes_on(*node)).map(|(id, _)| id).collect();
         for id in volumes {
-            self.index.outlines.insert(id, Outline::of(&self.volumes[&id], &self.nodes));
+            self.index.set_outline(id, Outline::of(&self.volumes[&id], &self.nodes));
         }
     }
 

@@ -10,6 +10,7 @@ pub mod ancestors;
 pub mod backups;
 pub mod codec;
 pub mod commands;
+mod crowding;
 mod encryption;
 pub mod events;
 mod format;

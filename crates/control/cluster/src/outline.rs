@@ -1,5 +1,6 @@
 //! A summary of each volume, so that a pass over all volumes need not visit their segments.
 
+use crate::crowding::Domain;
 use crate::machine;
 use crate::node::Node;
 use crate::segment::{ReplicaState, Segment};
@@ -28,6 +29,8 @@ pub struct Outline {
     pub is_weak: bool,
     /// Whether a voter was on a disk that its node has replaced. The volume is weak then.
     pub is_wiped: bool,
+    /// For each of [`Domain::ALL`], the fewest that a segment is in, of those with a [crowded](Domain::crowded) copy.
+    pub(crate) crowded_into: [Option<usize>; 2],
 }
 
 impl Outline {
@@ -49,6 +52,10 @@ impl Outline {
         }
         voting.sort_unstable();
         voting.dedup();
+        let crowded_into = Domain::ALL.map(|domain| {
+            let suspects = if is_weak || domain == Domain::Zone { served } else { &[] };
+            suspects.iter().filter_map(|segment| domain.crowded(segment, nodes)).map(|(_, used)| used).min()
+        });
         Self {
             stage: volume.stage(),
             nodes: voting.into(),
@@ -63,6 +70,7 @@ impl Outline {
             is_creating: volume.replicas().any(|(.., replica)| replica.state == ReplicaState::Creating),
             is_weak,
             is_wiped,
+            crowded_into,
         }
     }
 }

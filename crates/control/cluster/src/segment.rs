@@ -40,15 +40,17 @@ pub enum Reason {
     GivenUp,
     /// Its segment was salvaged from it.
     Salvaged,
-    /// Its standby grew while too few nodes were online for all copies, or it was alone when its volume's minimum was
-    /// raised. The managers add the others.
+    /// It was placed while nodes were away, or was alone when its volume's minimum was raised. The managers add the
+    /// copies that its segment lacks, and move it if it shares a machine or zone.
     Degraded,
+    /// The copy that it has replaced shared a machine or zone with another one.
+    Spread,
 }
 
 impl Reason {
     /// Whether the managers make such a copy without being asked for it.
     pub fn is_automatic(self) -> bool {
-        !matches!(self, Self::Unknown | Self::Created | Self::Requested)
+        !matches!(self, Self::Unknown | Self::Created | Self::Requested | Self::Degraded)
     }
 }
 
@@ -200,6 +202,18 @@ impl Segment {
     pub(crate) fn set_reason(&mut self, ids: &[ReplicaId], reason: Reason) {
         let meant = self.replicas.iter_mut().filter(|replica| ids.contains(&replica.id));
         meant.for_each(|replica| replica.reason = reason);
+    }
+
+    /// Lets a segment that nobody has used yet do without these voters. Repair adds others.
+    pub(crate) fn leave_out(&mut self, ids: &[ReplicaId]) {
+        self.drop_replicas(ids);
+        self.step(None);
+        self.mark_degraded();
+    }
+
+    pub(crate) fn mark_degraded(&mut self) {
+        let voters: Vec<ReplicaId> = self.voters().map(|voter| voter.id).collect();
+        self.set_reason(&voters, Reason::Degraded);
     }
 
     /// Aborts the change if its learners are still being filled. Those that are `kept` become outdated copies.

@@ -6,7 +6,7 @@
 use crate::codec::{Codec, CodecError};
 use crate::{Format, Labels, Placement, Refusal, rules};
 use quoin_api::v1;
-use quoin_types::{Durability, IoLimits, WrappedKey};
+use quoin_types::{Durability, IoLimits, WrappedKey, quorum};
 
 /// A volume's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,6 +49,11 @@ impl VolumeSettings {
             wrapped_key: None,
             shared: false,
         }
+    }
+
+    /// The fewest copies that the volume may run with: a majority, unless its owner has set another number.
+    pub fn fewest_replicas(&self) -> u32 {
+        self.min_replicas.unwrap_or(quorum::majority(self.replicas as usize) as u32)
     }
 
     /// Checks that the settings are within their limits, and fit each other.

@@ -11,9 +11,7 @@ use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::settings::VolumeSettings;
 use crate::standbys::{Demotion, Standby};
 use quoin_api::v1::{Ancestor, Comparison, Freeze, Reached};
-use quoin_types::{
-    Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
-};
+use quoin_types::{Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Who may write to a volume.
@@ -219,10 +217,9 @@ impl Volume {
         segment_count(size_bytes, self.segment_bytes) > self.segments.len() as u64
     }
 
-    /// The fewest copies that the volume may run with: a majority, unless its owner has set another number.
+    /// See [`VolumeSettings::fewest_replicas`].
     pub fn fewest_replicas(&self) -> u32 {
-        let majority = quorum::majority(usize::try_from(self.settings.replicas).unwrap_or(usize::MAX));
-        self.settings.min_replicas.unwrap_or(u32::try_from(majority).unwrap_or(u32::MAX))
+        self.settings.fewest_replicas()
     }
 
     /// Whether the volume may continue with one of two copies (rule C3).
@@ -230,8 +227,8 @@ impl Volume {
         self.settings.replicas > 1 && self.fewest_replicas() == 1
     }
 
-    /// The segments that lack a copy and get none yet: they continued with one of two, were salvaged, were added
-    /// to a standby while nodes were away, or disks were missing when the managers' state was rebuilt.
+    /// The segments that lack a copy and get none yet: they continued with one of two, were salvaged, were made
+    /// while nodes were away, or disks were missing when the managers' state was rebuilt.
     pub fn shrunk_segments(&self) -> impl Iterator<Item = (SegmentAt, &Segment)> {
         let is_ready = self.stage() == VolumeStage::Ready;
         self.segments_at().filter(move |(_, segment)| {

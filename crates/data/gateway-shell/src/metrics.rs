@@ -10,6 +10,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use quoin_api::measured::Period;
 use quoin_api::v1::Load;
+use quoin_gateway::connections::Opened;
 use quoin_gateway::core::VolumeReport;
 use quoin_replication::writer::{Statistics, VoterHealth};
 use quoin_rpc::Managers;
@@ -71,6 +72,7 @@ pub(super) struct Figures {
     snapshot_clients: usize,
     client_memory_bytes: usize,
     awaiting_turn: usize,
+    unavailable: usize,
 }
 
 impl Figures {
@@ -88,7 +90,13 @@ impl Figures {
         let named = control.all_attached().take_while(|_| shell.config.metrics_per_volume);
         let volumes =
             named.filter_map(|volume| Some((volume.name.clone(), core.totals_of(volume.id)?))).collect();
+        let links = shell.clients.links.borrow();
+        let is_used = |id| links.all().any(|link| link.connection.opened() == Opened::Volume(id));
+        // C3: one of two copies only continues alone when a client comes.
+        let is_idle_pair =
+            |it: &VolumeReport| it.replicas.len() == 2 * it.segments.len() && !is_used(it.volume);
         Self {
+            unavailable: reports.iter().filter(|report| !report.available && !is_idle_pair(report)).count(),
             totals: Totals { all: core.totals(), volumes },
             held_back: reports.iter().filter_map(held_back).collect(),
             reports,
@@ -314,7 +322,7 @@ impl Metrics {
         self.snapshot_clients.set(total(|shard| shard.snapshot_clients));
         self.client_memory.set(total(|shard| shard.client_memory_bytes));
         self.volumes.set(total(|shard| shard.reports.len()));
-        self.unavailable.set(reports().filter(|report| !report.available).count() as i64);
+        self.unavailable.set(total(|shard| shard.unavailable));
         self.retained.set(reports().map(|report| report.retained_bytes as i64).sum());
         self.catching_up.set(count(|health| matches!(health, VoterHealth::CatchingUp { .. })));
         self.missing.set(count(|health| {

@@ -133,7 +133,13 @@ impl Storage for Managers {
 
     async fn room_to_grow(&self, volume: VolumeHandle) -> Result<Capacity> {
         let v1::Volume { name, replicas, placement, .. } = volume.get(self).await?;
-        let request = v1::GetCapacityRequest { replicas, placement, name, volume: Some(volume.into()) };
+        let request = v1::GetCapacityRequest {
+            replicas,
+            placement,
+            name,
+            volume: Some(volume.into()),
+            ..Default::default()
+        };
         quoin_rpc::ask!(self, get_capacity, request).await
     }
 

@@ -180,6 +180,7 @@ pub const fn replica_reason(reason: ReplicaReason) -> &'static str {
         ReplicaReason::GivenUp => "given_up",
         ReplicaReason::Salvaged => "salvaged",
         ReplicaReason::Degraded => "degraded",
+        ReplicaReason::Spread => "spread",
     }
 }
 

@@ -287,7 +287,7 @@ pub(crate) fn volume_state(volume: &v1::Volume, paint: Paint) -> String {
 fn is_stalled(volume: &v1::Volume) -> bool {
     match &volume.attachment {
         Some(attachment) if !attachment.steward => !attachment.available && !attachment.silent,
-        _ => volume.remedy() != v1::Remedy::Unspecified,
+        _ => volume.remedy() != v1::Remedy::Unspecified && !volume.continues_on_demand,
     }
 }
 

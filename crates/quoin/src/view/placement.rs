@@ -84,7 +84,8 @@ fn why(volume: &Volume, copy: &Replica, node: &Node, others: &[&Node]) -> String
             "outdated, and kept until it has caught up or is replaced"
         }
         ReplicaReason::Salvaged => "the best copy left when the volume was salvaged",
-        ReplicaReason::Degraded => "served while another copy was missing",
+        ReplicaReason::Degraded => "chosen while other storage nodes were away",
+        ReplicaReason::Spread => "moved here to be apart from the other copies",
     };
     let mut parts = vec![origin.to_owned(), apart(node, others)];
     for (key, value) in volume.placement.iter().flat_map(|placement| &placement.on) {

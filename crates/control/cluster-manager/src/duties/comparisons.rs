@@ -1,6 +1,6 @@
 //! Has the copies of each volume compared as often as its storage nodes scrub, and records the results (rule V1).
 
-use super::{Duty, is_hopeless};
+use super::{Duty, has_to_wait};
 use crate::live::Presence;
 use crate::live::upgrade::LOSSES_FORMAT;
 use crate::view::View;
@@ -70,7 +70,7 @@ fn can_advance(view: View<'_>, volume: &Volume) -> bool {
         .attachment
         .as_ref()
         .is_some_and(|at| view.live.gateway_presence(&at.gateway) != Presence::Online);
-    !has_silent_gateway && !volume.has_been_set_back() && !is_hopeless(view.state, volume)
+    !has_silent_gateway && !volume.has_been_set_back() && !has_to_wait(view, volume)
 }
 
 /// Whether the last comparison is older than the scrub's interval, and all copies can take part now. A clock that jumps

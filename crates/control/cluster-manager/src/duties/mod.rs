@@ -41,7 +41,7 @@ mod turns;
 mod upkeep;
 
 pub(crate) use policies::{Delay, Findings};
-pub(crate) use stewards::is_hopeless;
+pub(crate) use stewards::{has_to_wait, is_hopeless};
 pub(crate) use troubles::Trouble;
 pub(crate) use turns::{TURNS_PER_MINUTE_MAX, Verdict};
 

@@ -35,6 +35,9 @@ impl Pairs {
             let since = before.get(&voter.id).copied().or(report.misses(voter).then(|| view.now()));
             missed.extend(since.map(|since| (voter.id, since)));
         }
+        if !view.is_in_demand(volume) {
+            return Vec::new();
+        }
         let is_gone = |voter: &Replica| is_out_of_reach(view, report, missed, voter);
         let shrinks =
             volume.segments_at().filter(|(at, _)| report.is_current(*at)).filter_map(|(at, segment)| {

@@ -11,7 +11,7 @@ use quoin_cluster::planner::repair::{
     self, Blocked, Condition, Gateways, Outage, Outlook, Plan, Situation, Trust,
 };
 use quoin_cluster::{Change, ClusterTime, Command, Node, Reason, Replica, Segment, SegmentAt, Volume};
-use quoin_types::{Generation, NodeId, SegmentId};
+use quoin_types::{Generation, NodeId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -72,10 +72,10 @@ impl Repair {
         self.plan.is_some()
     }
 
-    /// The nodes that count as lost, or have copies that do, and that are still needed.
-    pub(super) fn lost_nodes(&self) -> impl Iterator<Item = NodeId> {
-        let outlooks = self.plan.iter().flat_map(|plan| &plan.outlook);
-        outlooks.filter(|(_, outlook)| **outlook >= Outlook::Rebuilding).map(|(node, _)| *node)
+    /// The volumes that have lost one of two copies, and can get another one.
+    pub(crate) fn replaceable_pairs(&self) -> &BTreeSet<VolumeId> {
+        static NONE: BTreeSet<VolumeId> = BTreeSet::new();
+        self.plan.as_ref().map_or(&NONE, |plan| &plan.replaceable_pairs)
     }
 
     /// What happens to a node's unusable copies, if that is known.
@@ -87,6 +87,12 @@ impl Repair {
     /// or fault, and says nothing about its copies.
     pub(crate) fn outlook_while_working(&self, node: NodeId) -> Option<Outlook> {
         self.outlook(node).filter(|_| !self.away.contains(&node))
+    }
+
+    /// Whether a volume that is on too few machines can get another one. That is assumed until a plan has seen this node
+    /// at work.
+    pub(crate) fn may_complete(&self, volume: VolumeId, node: NodeId) -> bool {
+        self.away.contains(&node) || self.plan.as_ref().is_none_or(|plan| plan.completing.contains(&volume))
     }
 
     /// Whether the last plan knew that a node is being drained.

@@ -57,10 +57,7 @@ impl Duty for Steps {
 /// The volumes that may need a step or a steward.
 fn volumes_with_work(View { state, live, duties }: View<'_>) -> BTreeMap<VolumeId, &Volume> {
     let volume = |id: VolumeId| state.volumes().get(&id);
-    let is_online = |id: &_| state.nodes().get(id).is_some_and(|node| node.health.is_online());
-    let faulty = duties.repair.lost_nodes().filter(is_online);
-    let troubled = faulty.flat_map(|node| state.volumes_on(node)).map(|(id, _)| id);
-    let troubled = troubled.chain(live.volumes_with_copies_behind());
+    let troubled = duties.repair.replaceable_pairs().iter().copied().chain(live.volumes_with_copies_behind());
     let pairs = troubled.filter_map(volume).filter(|volume| volume.may_shrink() && !volume.deleting);
     let damaged = duties.damage.volumes().filter_map(volume);
     let all = state.tended_volumes().chain(state.volumes_to_shrink()).chain(damaged).chain(pairs);

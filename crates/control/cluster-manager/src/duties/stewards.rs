@@ -44,6 +44,8 @@ struct Impasse {
     replicas: u32,
     /// The members that are out of reach.
     absent: BTreeSet<ReplicaId>,
+    /// Whether one of two copies may continue alone now.
+    may_go_alone: bool,
 }
 
 impl Impasse {
@@ -53,6 +55,7 @@ impl Impasse {
             epoch: volume.epoch,
             generations: volume.segments.iter().map(|segment| segment.generation.0).sum(),
             replicas: volume.settings.replicas,
+            may_go_alone: volume.may_shrink() && view.is_in_demand(volume),
             absent: members.filter(|copy| is_out_of_reach(view, volume, copy)).map(|copy| copy.id).collect(),
         }
     }
@@ -63,6 +66,8 @@ pub(super) struct Slots {
     free: BTreeMap<GatewayId, (InstanceId, isize)>,
     /// How many volumes each gateway fills, trims or compares as their steward.
     background: BTreeMap<GatewayId, usize>,
+    /// How many wait for a cut link to heal, because nobody needs them. They must not keep out those that are needed.
+    waiting: BTreeMap<GatewayId, isize>,
 }
 
 impl Slots {
@@ -71,6 +76,7 @@ impl Slots {
         let mut free: BTreeMap<_, _> =
             online.map(|(id, report)| (id.clone(), (report.instance, STEWARDED_MAX.cast_signed()))).collect();
         let mut background = BTreeMap::new();
+        let mut waiting = BTreeMap::new();
         for (volume, steward) in
             view.state.tended_volumes().filter_map(|volume| Some((volume, steward_of(volume)?)))
         {
@@ -78,11 +84,14 @@ impl Slots {
                 free.get_mut(&steward.gateway).filter(|(process, _)| *process == steward.instance)
             {
                 *slots -= 1;
+                if view.continues_on_demand(volume) {
+                    *waiting.entry(steward.gateway.clone()).or_default() += 1;
+                }
                 *background.entry(steward.gateway.clone()).or_default() +=
                     usize::from(volume.has_background_work() || volume.is_being_compared());
             }
         }
-        Self { free, background }
+        Self { free, background, waiting }
     }
 
     /// Takes a slot for a volume that only has to be filled, trimmed or compared.
@@ -153,7 +162,7 @@ impl Stewards {
             None if volume.next_in_turn().is_some() => return None,
             None if self.needs_steward(view, volume) => fenced.cloned(),
             None if (self.background.is_promising(view, volume) || can_be_compared(view, volume))
-                && can_be_stewarded(view.state, volume) =>
+                && can_be_stewarded(view, volume) =>
             {
                 return slots.take_background(view, volume).map(|next| assign(volume, next));
             }
@@ -166,7 +175,7 @@ impl Stewards {
                 if !is_lost(view, volume, steward) {
                     return None;
                 }
-                if is_hopeless(view.state, volume) {
+                if has_to_wait(view, volume) {
                     return Some(detach(volume, steward, false));
                 }
                 Some(steward.gateway.clone())
@@ -174,7 +183,9 @@ impl Stewards {
             _ => return None,
         };
         let is_urgent = fenced.is_some() || volume.rollback.is_some() || volume.is_in_unfinished_group();
-        let is_eligible = |id: &GatewayId, free| {
+        let waiting = if view.is_in_demand(volume) { slots.waiting.clone() } else { BTreeMap::new() };
+        let is_eligible = |id: &GatewayId, free: isize| {
+            let free = free + waiting.get(id).unwrap_or(&0);
             let has_room = if is_urgent { view.live.knows_publications(id) } else { free > 0 };
             has_room && may_have(view, volume, id)
         };
@@ -192,10 +203,8 @@ impl Stewards {
             || has_lost_one_of_two(view, volume);
         let is_in_vain =
             || self.impasses.get(&volume.id).is_some_and(|then| *then == Impasse::of(view, volume));
-        can_be_stewarded(view.state, volume)
-            && (volume.is_awaited()
-                || view.duties.damage.needs_gateway(volume.id)
-                || (has_work && !is_in_vain()))
+        (volume.is_awaited() || view.duties.damage.needs_gateway(volume.id) || (has_work && !is_in_vain()))
+            && can_be_stewarded(view, volume)
     }
 
     /// Replaces a steward that is cut off from the copies, lacks a key, or whose version is too old for the work.
@@ -247,7 +256,7 @@ impl Stewards {
             || view.duties.damage.needs_gateway(volume.id)
             || !volume.segments_at().all(is_done)
             || ((can_fill || can_be_compared(view, volume)) && slots.keeps_background(&steward.gateway));
-        if has_work && !is_hopeless(view.state, volume) {
+        if has_work && !has_to_wait(view, volume) {
             return None;
         }
         // The planner replaces one of two copies only while it sees that both work.
@@ -262,7 +271,8 @@ impl Stewards {
         if !is_clean || has_lost_one {
             self.impasses.insert(volume.id, Impasse::of(view, volume));
         }
-        let unless_awaited = !has_work && view.state.supports(Feature::ConditionalRelief);
+        let unless_awaited = (!has_work || !is_hopeless(view.state, volume))
+            && view.state.supports(Feature::ConditionalRelief);
         Some(Detach { unless_awaited, ..ending(volume, steward, is_clean) }.into())
     }
 }
@@ -287,8 +297,13 @@ fn can_be_compared(view: View<'_>, volume: &Volume) -> bool {
         && view.live.online_gateways().all(|(_, gateway)| gateway.knows_comparisons)
 }
 
-fn can_be_stewarded(state: &State, volume: &Volume) -> bool {
-    volume.stage() == VolumeStage::Ready && !is_hopeless(state, volume)
+fn can_be_stewarded(view: View<'_>, volume: &Volume) -> bool {
+    volume.stage() == VolumeStage::Ready && !has_to_wait(view, volume)
+}
+
+/// Whether a gateway can do nothing for a volume until a node returns, or somebody needs the volume.
+pub(crate) fn has_to_wait(view: View<'_>, volume: &Volume) -> bool {
+    is_hopeless(view.state, volume) || view.rests_without_majority(volume)
 }
 
 fn steward_of(volume: &Volume) -> Option<&Attachment> {
@@ -313,8 +328,8 @@ fn is_cut_off(view: View<'_>, volume: &Volume, steward: &Attachment, report: &At
 
 /// Whether a volume has to continue with one of two copies before the other can be replaced. That needs a gateway's
 /// report (rule C3).
-fn has_lost_one_of_two(View { state, duties, .. }: View<'_>, volume: &Volume) -> bool {
-    volume.may_shrink() && duties.repair.lost_nodes().any(|node| state.outline(volume).nodes.contains(&node))
+fn has_lost_one_of_two(view: View<'_>, volume: &Volume) -> bool {
+    view.duties.repair.replaceable_pairs().contains(&volume.id)
 }
 
 /// Whether a steward without a report on its volume is gone, or has had enough time to send one.

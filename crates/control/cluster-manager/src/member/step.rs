@@ -87,7 +87,7 @@ impl<R> Step<R> {
 pub(super) enum Until {
     /// Enough is known to decide.
     Decidable,
-    /// A volume's gateway has made a report after this moment.
+    /// A volume's gateway, or another manager, has been heard from after this moment.
     Reported(ClusterTime),
     /// A volume's replicas exist.
     Created(VolumeId),

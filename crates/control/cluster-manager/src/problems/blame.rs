@@ -3,7 +3,8 @@
 use crate::live::Presence;
 use crate::view::View;
 use quoin_api::v1::{self, ReplicaHealth, ReplicaRole};
-use quoin_cluster::{Node, Process, Volume};
+use quoin_cluster::planner::away::is_expected;
+use quoin_cluster::{Node, Process, Reason, Segment, Volume};
 use quoin_diagnosis::states::is_outdated;
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
@@ -32,11 +33,11 @@ impl Blame {
                 .collect();
             nodes.into_iter().map(NodeId).map(Process::Node).collect()
         };
-        Self {
-            lost: nodes_with(&[ReplicaHealth::Missing, ReplicaHealth::Failed]),
-            behind: nodes_with(&[ReplicaHealth::CatchingUp]),
-            gateway: absent_gateway(view, volume),
+        let mut lost = nodes_with(&[ReplicaHealth::Missing, ReplicaHealth::Failed]);
+        if lost.is_empty() {
+            lost.extend(expected_nodes(view, volume).into_iter().map(Process::Node));
         }
+        Self { lost, behind: nodes_with(&[ReplicaHealth::CatchingUp]), gateway: absent_gateway(view, volume) }
     }
 
     pub(crate) fn all(&self) -> Vec<Process> {
@@ -58,6 +59,18 @@ fn has_failed(view: &View<'_>, node: &Node) -> bool {
     !node.health.is_online() || view.fault_of(node).is_some()
 }
 
+/// C9: the nodes that a volume waits for, because it was made or has grown without them.
+pub(super) fn expected_nodes(view: &View<'_>, volume: &Volume) -> Vec<NodeId> {
+    let is_degraded = |segment: &Segment| segment.voters().any(|voter| voter.reason == Reason::Degraded);
+    if !view.state.outline(volume).is_weak || !volume.shrunk_segments().any(|(_, it)| is_degraded(it)) {
+        return Vec::new();
+    }
+    let failed = view.state.nodes().values().filter(|node| has_failed(view, node));
+    let suitable =
+        failed.filter(|node| is_expected(view.state, node) && volume.settings.placement.allows(node));
+    suitable.map(|node| node.id).collect()
+}
+
 /// The nodes of a volume that are absent or do not work. This does not examine its segments.
 pub(super) fn failed_nodes(view: &View<'_>, volume: &Volume) -> Vec<Process> {
     let nodes = view.state.outline(volume).nodes.iter().filter_map(|id| view.state.nodes().get(id));
@@ -72,7 +85,8 @@ pub(super) fn of_unexamined(view: &View<'_>, volumes: &[&Volume]) -> Vec<Process
     let failed: BTreeSet<NodeId> = failed.map(|node| node.id).collect();
     let first = |volume: &&Volume| {
         let node = view.state.outline(volume).nodes.iter().find(|node| failed.contains(*node));
-        node.copied().map(Process::Node).or_else(|| absent_gateway(view, volume))
+        let node = node.copied().or_else(|| expected_nodes(view, volume).pop());
+        node.map(Process::Node).or_else(|| absent_gateway(view, volume))
     };
     let blamed: Option<BTreeSet<Process>> = volumes.iter().map(first).collect();
     blamed.into_iter().flatten().collect()

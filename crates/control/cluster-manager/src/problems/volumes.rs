@@ -111,6 +111,9 @@ fn missing_replicas(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> O
     let (rank, consequence) = match tally.shortfall() {
         _ if message.silent_gateway().is_some() => (Rank::Endangered, "that was the last report".to_owned()),
         0 => (Rank::Endangered, "reads and writes continue".to_owned()),
+        _ if message.continues_on_demand => {
+            (Rank::Endangered, "the other one continues alone as soon as the volume is used".to_owned())
+        }
         1 if lost == 1 => (Rank::Stalled, "writes wait until it is back".to_owned()),
         1 => (Rank::Stalled, "writes wait until one is back".to_owned()),
         more => (Rank::Stalled, format!("writes wait until {more} are back")),
@@ -211,6 +214,9 @@ fn too_few(view: &View<'_>, volume: &Volume) -> Option<Problem> {
             "the outdated copy on {} catches up when its node is back, or is rebuilt elsewhere after `replace_after` if a machine can take it",
             names(view, &away)
         ).into()
+    } else if let Some(node) = blame::expected_nodes(view, volume).first() {
+        format!("a new copy is made when {} is back, or another machine can take it", view.node_name(*node))
+            .into()
     } else if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
         "a new copy is made as soon as a machine can take it".into()
     } else {

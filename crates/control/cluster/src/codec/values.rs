@@ -111,7 +111,8 @@ enumeration!(ReplicaState <=> ReplicaState { Creating, Ready, Dropping }, None);
 enumeration!(SnapshotState <=> SnapshotState { Taking, Ready }, None);
 enumeration!(
     Reason <=> ReplicaReason {
-        Created, Requested, Repair, Drain, Balance, Local, Found, Outdated, GivenUp, Salvaged, Degraded; Unknown
+        Created, Requested, Repair, Drain, Balance, Local, Found, Outdated, GivenUp, Salvaged, Degraded, Spread;
+        Unknown
     },
     Some(Reason::Unknown)
 );

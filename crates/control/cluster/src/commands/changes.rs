@@ -255,13 +255,20 @@ impl FinishChange {
             leaving.filter(|replica| keeps_leaving && !state.retired_disks.contains_key(&replica.disk));
         let kept: Vec<ReplicaId> = kept.map(|replica| replica.id).collect();
         let is_announced = has_announced_move(volume, segments);
+        let keeps_mark = state.supports(Feature::Outages);
         state.change_volume(id, |volume| {
             for at in segments {
                 let segment = &mut volume.segments[at.index as usize];
+                let was_degraded =
+                    keeps_mark && segment.voters().any(|voter| voter.reason == Reason::Degraded);
                 if let Some(mut change) = segment.change.take() {
                     change.remove.retain(|id| !kept.contains(id));
                     segment.drop_replicas(&change.remove);
                     segment.set_reason(&kept, Reason::GivenUp);
+                    // Otherwise repair would forget the missing copies once all the first ones have been replaced.
+                    if was_degraded && segment.voters().count() < volume.settings.replicas as usize {
+                        segment.mark_degraded();
+                    }
                 }
                 segment.step(None);
             }

@@ -5,7 +5,7 @@ use super::replicas::finish_growing;
 use super::{Candidate, Command, Outcome, ResizeVolume};
 use crate::codec::codec;
 use crate::planner::placement;
-use crate::{Format, Reason, Refusal, Replica, ReplicaState, Segment, State, Volume};
+use crate::{Format, Refusal, Replica, ReplicaState, Segment, State, Volume};
 use quoin_api::v1;
 use quoin_types::ReplicaId;
 
@@ -58,9 +58,8 @@ impl GrowStandby {
                     segment.drop_replicas(absent);
                     segment.step(None);
                 }
-                let voters: Vec<ReplicaId> = segment.voters().map(|voter| voter.id).collect();
-                if voters.len() < wanted as usize {
-                    segment.set_reason(&voters, Reason::Degraded);
+                if segment.voters().count() < wanted as usize {
+                    segment.mark_degraded();
                 }
             }
             finish_growing(volume);

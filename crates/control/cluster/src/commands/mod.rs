@@ -280,7 +280,7 @@ commands! {
     Readmit = Readmit, V6;
     DropOutdated = DropOutdated, V6;
     Salvage = Salvage, V6;
-    PlaceAgain = PlaceAgain, V6;
+    PlaceAgain(command) = PlaceAgain, if command.left_out.is_empty() { V6 } else { V8 };
     HoldSnapshot = Hold, V6;
     RetainUnused = RetainUnused, V6;
     MarkTrimmed = MarkTrimmed, V6;

@@ -15,7 +15,9 @@ pub(super) fn begun(state: &mut State, id: VolumeId, replicas: Option<u32>, chan
         return;
     }
     let (volume, name) = (&state.volumes[&id], state.volumes[&id].name.clone());
-    let with = |reason| changes.iter().filter(move |change| change.reason == reason);
+    // An operator's move has this other reason if an outage has forced its place.
+    let kind = |reason| if reason == Reason::Degraded { Reason::Requested } else { reason };
+    let with = |reason| changes.iter().filter(move |change| kind(change.reason) == reason);
     let sources = |reason| with(reason).flat_map(|change| leaving(volume, change)).collect::<BTreeSet<_>>();
     let (requested, crowded) = (sources(Reason::Requested), sources(Reason::Balance));
     if let Some(copies) = replicas {
@@ -32,6 +34,9 @@ pub(super) fn begun(state: &mut State, id: VolumeId, replicas: Option<u32>, chan
     } else if with(Reason::Local).next().is_some() {
         let text = format!("a copy of volume {name} is being moved to the machine of its clients");
         state.record_once("move_begun", &name, text);
+    } else if with(Reason::Spread).next().is_some() {
+        let text = format!("copies of volume {name} that share a machine or zone are being moved apart");
+        state.record_once("spread_begun", &name, text);
     }
     for node in crowded {
         let node = names(state, [node].into());
@@ -47,7 +52,7 @@ pub(super) fn is_announced(segment: &Segment) -> bool {
         return false;
     };
     let mut added = segment.replicas.iter().filter(|replica| change.add.contains(&replica.id));
-    added.any(|replica| matches!(replica.reason, Reason::Requested | Reason::Local))
+    added.any(|replica| matches!(replica.reason, Reason::Requested | Reason::Degraded | Reason::Local))
 }
 
 /// Records the end of an [announced](is_announced) move, once its last segment has finished or was aborted.

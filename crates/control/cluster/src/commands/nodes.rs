@@ -91,7 +91,7 @@ impl RegisterNode {
         }
         if let Some(known) = &known {
             state.machine_changed(&known.machine, &self.machine);
-            if known.machine() != state.nodes[&id].machine() {
+            if known.machine() != state.nodes[&id].machine() || known.zone != self.zone {
                 state.regroup(id);
             }
         }

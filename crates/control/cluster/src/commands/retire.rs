@@ -1,8 +1,10 @@
 //! Disks that are gone for good, and what happens to their replicas (rule C2).
 
 use super::outdated;
+use super::replicas::finish_growing;
+use super::volumes::note_missing_copies;
 use crate::codec::amendment_codec;
-use crate::{Node, Reason, Refusal, Segment, State};
+use crate::{Feature, Node, Reason, Refusal, Segment, State, Volume};
 use quoin_api::v1::amend_volume_command as stored;
 use quoin_types::{DiskId, NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,9 +57,11 @@ pub struct PlaceAgain {
     pub disk: DiskId,
     /// The new node for each segment, by index. Segments that are in use by now stay as they are.
     pub nodes: BTreeMap<u32, NodeId>,
+    /// The segments that begin without the copy instead, if they [can](can_begin_without). Since format 8.
+    pub left_out: Vec<u32>,
 }
 
-amendment_codec!(PlaceAgain <=> stored::PlaceAgain { disk, nodes });
+amendment_codec!(PlaceAgain <=> stored::PlaceAgain { disk, nodes, left_out });
 
 impl PlaceAgain {
     /// The disk may still come back. Its node then learns that the old copies are unwanted.
@@ -75,8 +79,42 @@ impl PlaceAgain {
             places.insert(segment, (node.id, node.disk));
         }
         recreate_unwritten(state, id, self.disk, |segment| places.get(&segment).copied());
+        self.leave_out(state);
         Ok(())
     }
+
+    fn leave_out(&self, state: &mut State) {
+        let volume = &state.volumes[&self.volume];
+        let meant: BTreeSet<u32> = self.left_out.iter().copied().collect();
+        let mut leaving = unwritten_on(state, volume.id, self.disk);
+        leaving.retain(|(id, copy)| {
+            meant.contains(&id.index) && can_begin_without(state, volume, id.index, *copy)
+        });
+        if leaving.is_empty() {
+            return;
+        }
+        let name = volume.name.clone();
+        let wanted = volume.settings.replicas;
+        let mut changed = Vec::new();
+        state.change_volume(self.volume, |volume| {
+            for (id, copy) in leaving {
+                let segment = &mut volume.segments[id.index as usize];
+                segment.leave_out(&[copy]);
+                changed.push(segment.clone());
+            }
+            finish_growing(volume);
+        });
+        note_missing_copies(state, &name, wanted, &changed);
+    }
+}
+
+/// C9: whether a segment that nobody has written to has enough voters online without this one.
+pub(crate) fn can_begin_without(state: &State, volume: &Volume, segment: u32, copy: ReplicaId) -> bool {
+    let segment = &volume.segments[segment as usize];
+    let others = segment.voters().filter(|voter| voter.id != copy && state.is_there(voter));
+    state.supports(Feature::Outages)
+        && segment.change.is_none()
+        && others.count() >= volume.fewest_replicas() as usize
 }
 
 /// Creates copies that nobody has written to again on other disks, under new ids. Nothing is lost with the old ones,
@@ -87,10 +125,11 @@ fn recreate_unwritten(
     disk: DiskId,
     place: impl Fn(SegmentId) -> Option<(NodeId, DiskId)>,
 ) {
+    let reason = if state.supports(Feature::Outages) { Reason::Degraded } else { Reason::Created };
     let mut created = Vec::new();
     for (segment, lost) in unwritten_on(state, volume, disk) {
         if let Some((node, disk)) = place(segment) {
-            created.push((segment, lost, state.new_replica(node, disk, Reason::Created)));
+            created.push((segment, lost, state.new_replica(node, disk, reason)));
         }
     }
     state.change_volume(volume, |volume| {

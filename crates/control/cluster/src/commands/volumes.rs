@@ -2,6 +2,7 @@
 
 use super::{Outcome, check_epoch, publications, quotas};
 use crate::codec::{amendment_codec, codec};
+use crate::planner::away::Away;
 use crate::planner::placement;
 use crate::volume::{Volume, VolumeStage, segment_count};
 use crate::{Access, Feature, Format, Labels, Reason, Refusal, Segment, State, VolumeSettings, rules};
@@ -64,7 +65,7 @@ impl CreateVolume {
         }
         settings.wrapped_key.iter().try_for_each(|key| state.check_key_name(key))?;
         quotas::check(state, name, 0, size_bytes, settings.replicas)?;
-        plan(state, candidates, settings, &segment_sizes(size_bytes, segment_bytes, 0))
+        plan(state, candidates, settings, settings.replicas, &segment_sizes(size_bytes, segment_bytes, 0))
     }
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
@@ -79,7 +80,9 @@ impl CreateVolume {
     pub(super) fn volume(&self, state: &mut State) -> Result<Volume, Refusal> {
         let Self { ref name, size_bytes, segment_bytes, ref settings, guarded, .. } = *self;
         let placed = self.check(state)?;
-        let (segments, id) = (new_segments(state, &placed), state.next_volume());
+        let segments = new_segments(state, &self.candidates, settings, &placed);
+        note_missing_copies(state, name, settings.replicas, &segments);
+        let id = state.next_volume();
         Ok(Volume {
             id,
             name: name.clone(),
@@ -157,12 +160,8 @@ fn set_min_replicas(state: &mut State, id: VolumeId, min: Option<u32>) {
         volume.settings.min_replicas = min;
         if could_shrink && !volume.may_shrink() {
             // Without an outdated copy, only the former minimum told repair that these segments lack one.
-            for segment in &mut volume.segments {
-                let voters: Vec<_> = segment.voters().map(|voter| voter.id).collect();
-                if voters.len() == 1 {
-                    segment.set_reason(&voters, Reason::Degraded);
-                }
-            }
+            let alone = volume.segments.iter_mut().filter(|segment| segment.voters().count() == 1);
+            alone.for_each(Segment::mark_degraded);
         }
     });
     let min = min.map_or_else(|| "a majority".to_owned(), |min| min.to_string());
@@ -267,7 +266,7 @@ impl ResizeVolume {
         self.apply_with(state, copies)
     }
 
-    /// Gives each new segment so many copies.
+    /// Gives each new segment at most so many copies.
     pub(super) fn apply_with(&self, state: &mut State, copies: u32) -> Result<Outcome, Refusal> {
         let Self { ref name, size_bytes, ref candidates } = *self;
         let volume = state.volume_called(name)?;
@@ -278,9 +277,10 @@ impl ResizeVolume {
         let before = volume.size_bytes.max(volume.growing_to_bytes.unwrap_or(0));
         quotas::check(state, name, before, size_bytes, replicas)?;
         let sizes = segment_sizes(size_bytes, volume.segment_bytes, volume.segments.len());
-        let settings = VolumeSettings { replicas: copies, ..volume.settings.clone() };
-        let placed = plan(state, candidates, &settings, &sizes)?;
-        let added = new_segments(state, &placed);
+        let settings = volume.settings.clone();
+        let placed = plan(state, candidates, &settings, copies, &sizes)?;
+        let added = new_segments(state, candidates, &settings, &placed);
+        note_missing_copies(state, name, replicas, &added);
         state.change_volume(id, |volume| {
             volume.segments.extend(added);
             let ready = volume.stage() == VolumeStage::Ready
@@ -322,31 +322,59 @@ fn plan(
     state: &State,
     candidates: &[Candidate],
     settings: &VolumeSettings,
+    copies_max: u32,
     sizes: &[u64],
 ) -> Result<Vec<Vec<NodeId>>, Refusal> {
-    let (loads, replicas) = (placement::loads(state, candidates, &settings.placement), settings.replicas);
+    let loads = placement::loads(state, candidates, &settings.placement);
     if sizes.is_empty() {
         return Ok(Vec::new());
     }
     let available = loads.len();
+    let copies =
+        Away::new(state, &loads, &settings.placement).first_copies(settings).min(copies_max) as usize;
     let place =
         if state.supports(Feature::Machines) { placement::place } else { placement::place_in_format_4 };
-    place(loads, replicas as usize, sizes).ok_or(if available >= replicas as usize {
+    place(loads, copies, sizes).ok_or(if available >= copies {
         Refusal::TooManyCopies
     } else {
-        Refusal::TooFewNodes { replicas, candidates: available }
+        Refusal::TooFewNodes { replicas: copies_max, candidates: available }
     })
 }
 
 /// Gives ids to planned replicas. The plan names only nodes that exist.
-fn new_segments(state: &mut State, placed: &[Vec<NodeId>]) -> Vec<Segment> {
+fn new_segments(
+    state: &mut State,
+    candidates: &[Candidate],
+    settings: &VolumeSettings,
+    placed: &[Vec<NodeId>],
+) -> Vec<Segment> {
+    let away =
+        Away::new(state, &placement::loads(state, candidates, &settings.placement), &settings.placement);
+    let reason = |nodes: &Vec<NodeId>| {
+        let is_degraded = nodes.len() < settings.replicas as usize || away.is_compromise(nodes);
+        if is_degraded { Reason::Degraded } else { Reason::Created }
+    };
+    let reasons: Vec<Reason> = placed.iter().map(reason).collect();
     let mut segments = Vec::with_capacity(placed.len());
-    for nodes in placed {
+    for (nodes, reason) in placed.iter().zip(reasons) {
         let mut replicas = Vec::with_capacity(nodes.len());
         for node in nodes {
-            replicas.push(state.new_replica(*node, state.nodes[node].disk, Reason::Created));
+            replicas.push(state.new_replica(*node, state.nodes[node].disk, reason));
         }
         segments.push(Segment { generation: Generation(1), replicas, change: None });
     }
     segments
+}
+
+/// Records an event if some of these new segments lack copies.
+pub(super) fn note_missing_copies(state: &mut State, name: &str, wanted: u32, segments: &[Segment]) {
+    let fewest = segments.iter().map(|segment| segment.voters().count()).min();
+    if let Some(copies) =
+        fewest.filter(|copies| *copies < wanted as usize && state.supports(Feature::Outages))
+    {
+        let text = format!(
+            "volume {name} gets only {copies} of its {wanted} copies for now, because storage nodes are away"
+        );
+        state.record("volume_degraded", name, text);
+    }
 }

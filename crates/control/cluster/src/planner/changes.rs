@@ -1,6 +1,7 @@
 //! Plans which replicas to add and remove when an operator asks for a change. Each plan becomes one command, which the
 //! state machine checks again.
 
+use super::away::Away;
 use super::placement::{self, Beside, NodeLoad};
 use crate::commands::{Candidate, SegmentAt, SegmentChange};
 use crate::node::Mode;
@@ -31,6 +32,7 @@ pub fn plan_move(
     request: Move,
 ) -> Result<Vec<SegmentChange>, Refusal> {
     let mut nodes = placement::loads(state, candidates, &volume.settings.placement);
+    let away = Away::new(state, &nodes, &volume.settings.placement);
     if let Some(to) = request.to {
         if let Some(label) = state.nodes().get(&to).and_then(|node| volume.settings.placement.lacking(node)) {
             return Err(Refusal::LabelMissing { node: name_of(state, to), label });
@@ -54,7 +56,10 @@ pub fn plan_move(
                 return Err(Refusal::NodeHasReplica { segment, node: name_of(state, to) });
             }
             let add = place(&mut nodes, &beside, 1, volume)?;
-            planned.push(SegmentChange { at, add, remove: vec![leaving.id], reason: Reason::Requested });
+            let remove = vec![leaving.id];
+            let reason =
+                if request.to.is_some() { Reason::Requested } else { reason(&away, segment, &add, &remove) };
+            planned.push(SegmentChange { at, add, remove, reason });
         }
     }
     if planned.is_empty() {
@@ -73,6 +78,7 @@ pub fn plan_count(
     worth: impl Fn(&Replica) -> u32,
 ) -> Result<Vec<SegmentChange>, Refusal> {
     let mut nodes = placement::loads(state, candidates, &volume.settings.placement);
+    let away = Away::new(state, &nodes, &volume.settings.placement);
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let mut planned = Vec::new();
     for (at, segment) in volume.segments_at() {
@@ -86,9 +92,17 @@ pub fn plan_count(
             0 => Vec::new(),
             missing => place(&mut nodes, &Beside::of(state, segment, &[]), missing, volume)?,
         };
-        planned.push(SegmentChange { at, add, remove, reason: Reason::Requested });
+        let reason = reason(&away, segment, &add, &remove);
+        planned.push(SegmentChange { at, add, remove, reason });
     }
     Ok(planned)
+}
+
+/// The reason for copies whose nodes the operator has left open. If an outage has forced the choice, it is undone later.
+fn reason(away: &Away<'_>, segment: &Segment, add: &[NodeId], remove: &[ReplicaId]) -> Reason {
+    let staying = segment.voters().filter(|voter| !remove.contains(&voter.id)).map(|voter| voter.node);
+    let next: Vec<NodeId> = staying.chain(add.iter().copied()).collect();
+    if away.is_compromise(&next) { Reason::Degraded } else { Reason::Requested }
 }
 
 /// Moves copies of a segment that share a machine apart. The one with the highest `worth` stays; each other one goes to

@@ -1,5 +1,6 @@
 //! Where copies go, and when snapshots are due. Plans depend only on their arguments.
 
+pub mod away;
 pub mod capacity;
 pub mod changes;
 pub mod drills;

@@ -158,6 +158,14 @@ impl<'a> Beside<'a> {
         }
     }
 
+    /// What a segment has once the replicas that it no longer wants have been dropped.
+    pub(super) fn staying(state: &'a State, segment: &Segment) -> Self {
+        Self {
+            nodes: segment.members().map(|(member, _)| member.node).collect(),
+            ..Self::of(state, segment, &[])
+        }
+    }
+
     /// Whether one of the replicas that stay is on this machine.
     pub(super) fn is_on(&self, machine: &str) -> bool {
         !machine.is_empty() && self.machines.contains(&machine)

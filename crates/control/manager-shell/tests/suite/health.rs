@@ -49,7 +49,8 @@ async fn a_node_that_left_is_unreachable_for_the_next_leader_and_gets_nothing() 
     assert!(found.detail.contains("was stopped"), "{}", found.detail);
     let volume = create(&managers, "vol1", 2).await.unwrap();
     assert_eq!((nodes_of(&volume), volume.state()), (vec![1, 2], v1::VolumeState::Ready));
-    let refused = create(&managers, "vol2", 3).await.unwrap_err();
+    assert_eq!(nodes_of(&create(&managers, "meanwhile", 3).await.unwrap()), [1, 2]);
+    let refused = create(&managers, "vol2", 4).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(refused.message().contains("2 can take one"), "{}", refused.message());
 
@@ -97,7 +98,7 @@ async fn a_new_leader_places_nothing_on_a_node_that_died_with_the_old_one() {
     .await;
     assert_eq!(nodes_of(&volume), [1, 2, 3]);
     until_health(&managers, "node-4", v1::NodeHealth::Unreachable).await;
-    assert!(create(&managers, "vol2", 4).await.unwrap_err().message().contains("3 can take one"));
+    assert!(create(&managers, "vol2", 5).await.unwrap_err().message().contains("3 can take one"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,6 +120,22 @@ async fn heartbeats_get_past_a_manager_that_hangs() {
         sent.await.ok()
     };
     assert!(tokio::time::timeout(PATIENCE, eventually("an answer", send)).await.unwrap().known);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_gets_past_a_manager_that_hangs() {
+    let cluster = TestCluster::start(1);
+    let _node = FakeNode::start(&cluster.managers(), 1).await;
+    let hung = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let addresses = [hung.local_addr().unwrap(), cluster.config(0).listen].map(|address| address.to_string());
+    let managers = Managers::new(&addresses).unwrap();
+    let listed =
+        managers.cluster(async |mut client| match client.list_nodes(v1::ListNodesRequest {}).await {
+            Ok(reply) => Ok(reply.into_inner()),
+            // The call's own timeouts must not help.
+            Err(_) => std::future::pending().await,
+        });
+    assert_eq!(tokio::time::timeout(PATIENCE, listed).await.unwrap().unwrap().nodes.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

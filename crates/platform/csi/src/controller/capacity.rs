@@ -49,7 +49,8 @@ pub async fn claim_obstacle(
 fn of_class(parameters: &BTreeMap<String, String>) -> api::GetCapacityRequest {
     let wanted = Parameters::read(parameters, &BTreeMap::new()).unwrap_or_default();
     let (replicas, placement) = (wanted.replicas.unwrap_or(rules::REPLICAS_DEFAULT), wanted.placement);
-    api::GetCapacityRequest { replicas, placement, name: NAME_PREFIX.to_owned(), volume: None }
+    let min_replicas = wanted.min_replicas.unwrap_or(0);
+    api::GetCapacityRequest { replicas, min_replicas, placement, name: NAME_PREFIX.to_owned(), volume: None }
 }
 
 /// Why the volume that `query` describes cannot have this size.

@@ -89,7 +89,7 @@ fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
     let worst @ Tally { good, .. } = tallies.min_by_key(|tally| (tally.has_majority(), tally.good))?;
     let message =
         format!("{good} of {} copies are usable: see `quoin volume show {}`", volume.replicas, volume.name);
-    if !worst.has_majority() {
+    if !worst.has_majority() && !volume.continues_on_demand {
         return Some(entry(VolumeHealthErrorType::Inaccessible, "NoMajority", message));
     }
     if let Some(stalled) =

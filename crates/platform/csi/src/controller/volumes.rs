@@ -165,6 +165,7 @@ async fn find_or_create(
         from = Some(found);
     }
     let query = api::GetCapacityRequest {
+        min_replicas: wanted.min_replicas,
         replicas: wanted.replicas,
         placement: wanted.placement.clone(),
         name: wanted.name.clone(),
@@ -255,8 +256,13 @@ pub(super) async fn expand(
     let mut volume = handle.get(&managers).await?;
     if volume.size_bytes < size_bytes {
         let api::Volume { name, replicas, placement, .. } = volume;
-        let query =
-            api::GetCapacityRequest { replicas, placement, name: name.clone(), volume: Some(handle.into()) };
+        let query = api::GetCapacityRequest {
+            replicas,
+            placement,
+            name: name.clone(),
+            volume: Some(handle.into()),
+            ..Default::default()
+        };
         if let Some(why) = capacity::obstacle(&managers, query, size_bytes).await? {
             return Err(Status::out_of_range(why));
         }

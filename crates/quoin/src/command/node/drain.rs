@@ -91,6 +91,7 @@ pub(crate) async fn follow(
     let (id, mut total) = (node.id.to_string(), left(&node) as u64);
     let mut bar = Progress::new(client.output, "{bar:30} {pos} of {len} copies moved, {elapsed} {msg}");
     let mut last_movable = Instant::now();
+    let mut last_copies = 0;
     wait_until(async || {
         let node = lookup::get(client, &id).await?;
         let drain = match &node.drain {
@@ -101,7 +102,8 @@ pub(crate) async fn follow(
                 return Err(Failure::failed(format!("drain cancelled: {} was uncordoned", node.name)));
             }
         };
-        if drain.held < drain.copies {
+        // Copies that are held can still leave: one of two does when the other continues alone.
+        if std::mem::replace(&mut last_copies, drain.copies) > drain.copies || drain.held < drain.copies {
             last_movable = Instant::now();
         } else if last_movable.elapsed() > STUCK_MAX {
             return Err(stuck(&node, drain));

@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(crate) struct ShowArgs {
     /// The node's name or number
     node: String,
-    /// Fail unless the node is online and all its copies are known to be in sync; useful after a restart
+    /// Fail unless the node is online, has all its copies, and they are known to be in sync; useful after a restart
     #[arg(long)]
     in_sync: bool,
 }
@@ -48,7 +48,11 @@ fn check_in_sync(node: &Node, volumes: &[Volume]) -> Result<(), Failure> {
     let why = match volumes.iter().find(may_be_behind) {
         _ if node.health() != NodeHealth::Online => format!("storage node {} is not online", node.name),
         Some(volume) => format!("the copy of volume {} on {} is not in sync yet", volume.name, node.name),
-        None => return Ok(()),
+        None if node.awaited_by.is_empty() => return Ok(()),
+        None => format!(
+            "volume {} is still waiting for its copy on the machine of {}",
+            node.awaited_by, node.name
+        ),
     };
     Err(Failure::unavailable(why).hint("`quoin status` shows why"))
 }

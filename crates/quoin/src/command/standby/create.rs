@@ -283,7 +283,10 @@ async fn create(
     let Some(existing) = plan.existing else {
         let restore = Some(restoring(client, args, repository, plan).await?);
         let request = v1::CreateStandbyRequest { restore };
-        return Ok(while_pending(async || client.ask(Cluster::create_standby, request.clone()).await).await?);
+        let volume =
+            while_pending(async || client.ask(Cluster::create_standby, request.clone()).await).await?;
+        crate::command::volume::create::warn_of_missing_copies(&volume);
+        return Ok(volume);
     };
     let name = plan.name;
     let backup = Some(plan.reference(repository));

@@ -12,6 +12,7 @@ use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::Args;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
+use quoin_cluster::majority::halves;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_types::limits::REPLICAS_MAX;
 use quoin_types::{Durability, KeyName};
@@ -37,7 +38,7 @@ pub(crate) struct CreateArgs {
     encrypt: Option<KeyName>,
     #[command(flatten)]
     settings: SettingFlags,
-    /// How long to wait until all copies have been created
+    /// How long to wait until its copies have been created
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     #[arg(num_args = 0..=1, default_missing_value = "30s")]
     wait: Period,
@@ -157,7 +158,7 @@ async fn create_and_wait(client: &Client, args: &CreateArgs) -> Result<Volume, F
     until_ready(client, &args.name, start, args.wait.0).await
 }
 
-/// Waits until all copies of a new volume exist.
+/// Waits until a new volume can be used, and warns if it lacks copies.
 pub(crate) async fn until_ready(
     client: &Client,
     name: &str,
@@ -170,6 +171,22 @@ pub(crate) async fn until_ready(
         _ => Ok(None),
     })
     .await
+    .inspect(warn_of_missing_copies)
+}
+
+/// Warns if segments have begun with fewer copies, because storage nodes are away.
+pub(crate) fn warn_of_missing_copies(volume: &Volume) {
+    let is_degraded = |segment: &&v1::Segment| {
+        segment.replicas.iter().any(|copy| copy.reason() == v1::ReplicaReason::Degraded)
+    };
+    let fewest = volume.segments.iter().filter(is_degraded).flat_map(halves).map(|voters| voters.len()).min();
+    if let Some(copies) = fewest.filter(|copies| *copies < volume.replicas as usize) {
+        eprintln!(
+            "warning: volume {} has only {copies} of its {} copies, because storage nodes are away; it is completed when \
+             they are back or replaced",
+            volume.name, volume.replicas
+        );
+    }
 }
 
 async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! `quoin volume resize`.
 
 use super::size::{size_text, whole_blocks};
-use super::{applied, lookup};
+use super::{applied, create, lookup};
 use crate::client::{Client, Cluster};
 use crate::command::node;
 use crate::command::wait::wait_until;
@@ -38,6 +38,7 @@ pub(crate) async fn run(client: &Client, args: ResizeArgs) -> Result<Report, Fai
         _ => Ok(None),
     })
     .await?;
+    create::warn_of_missing_copies(&volume);
     // Somebody else may have made it larger still.
     let requested = if volume.size_bytes == size.0 { args.size } else { Size(volume.size_bytes) };
     let mut text = format!("resized {} to {}\n", volume.name, size_text(requested, Size(volume.size_bytes)));

@@ -133,7 +133,7 @@ pub(super) fn until_recounted<R>(
     if is_outdated { until_certain(volume, &InUse::NotKnownYet { gateway }, cx) } else { None }
 }
 
-fn waits_since(cx: &Context<'_>) -> ClusterTime {
+pub(super) fn waits_since(cx: &Context<'_>) -> ClusterTime {
     if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.live.now() }
 }
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// How long a new manager may take to answer.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+/// How long the leader may take to connect to a member that has started again.
+const RECONNECTS_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Adds a manager under a new number.
 pub(crate) fn add(request: &v1::AddManagerRequest, cx: &mut Context<'_>) -> Next<ChangeManagersReply> {
@@ -82,7 +84,7 @@ pub(crate) fn remove(request: &v1::RemoveManagerRequest, cx: &Context<'_>) -> Ne
         if answering < quorum::majority(left.len()) {
             let message = format!("without manager {number} only {answering} of {} would answer", left.len());
             let hint = "start or replace those that do not answer first";
-            return cx.wait_or(Until::Decidable, Refused::precondition("too_few_managers", message, hint));
+            return until_answering(Refused::precondition("too_few_managers", message, hint), cx);
         }
     }
     if id == cx.id { Ok(Step::Resign(None)) } else { Ok(Step::Change(MemberChange::Gone { id })) }
@@ -101,9 +103,9 @@ pub(crate) fn transfer_leader(
     }
     let (voters, active) = (cx.consensus.voters(), cx.consensus.active_voters());
     let refuse = |may_still_answer: bool, refused: Refused| {
-        if may_still_answer { cx.wait_or(Until::Decidable, refused) } else { Err(refused) }
+        if may_still_answer { until_answering(refused, cx) } else { Err(refused) }
     };
-    if active.len() < 2 {
+    if voters.len() < 2 || (request.to == 0 && active.len() < 2) {
         let (message, hint) =
             ("no other manager can lead now", "`quoin manager list` shows which ones answer");
         return refuse(voters.len() > 1, Refused::precondition("too_few_managers", message, hint));
@@ -118,6 +120,13 @@ pub(crate) fn transfer_leader(
     let message = format!("manager {} cannot lead now: it has no vote, or does not answer", request.to);
     let hint = "`quoin manager list` shows the managers";
     refuse(successor.is_some(), Refused::precondition("manager_not_voting", message, hint))
+}
+
+/// Gives a member that does not answer the time that it needs if it has only just started, and then refuses.
+fn until_answering(refused: Refused, cx: &Context<'_>) -> Next<ChangeManagersReply> {
+    let since = super::lookup::waits_since(cx);
+    let is_overdue = cx.live.now().since(since) >= RECONNECTS_WITHIN;
+    if is_overdue { Err(refused) } else { cx.wait_or(Until::Reported(since), refused) }
 }
 
 pub(crate) fn admit(request: &AdmitManager, cx: &Context<'_>) -> Next<ChangeManagersReply> {

@@ -2,7 +2,7 @@
 
 use super::lookup::{changed_volume, referred_to};
 use super::{Context, Next, Refused, Step};
-use crate::duties::is_hopeless;
+use crate::duties::has_to_wait;
 use crate::live::upgrade::LOSSES_FORMAT;
 use quoin_api::v1;
 use quoin_cluster::commands::BeginComparison;
@@ -20,7 +20,7 @@ pub(crate) fn verify(request: &v1::VerifyVolumeRequest, cx: &mut Context<'_>) ->
 
 fn check_possible(volume: &Volume, cx: &Context<'_>) -> Result<(), Refused> {
     let name = &volume.name;
-    if is_hopeless(cx.state, volume) || volume.has_been_set_back() {
+    if has_to_wait(cx.view(), volume) || cx.view().continues_on_demand(volume) || volume.has_been_set_back() {
         let message = format!("volume `{name}` cannot be verified, because too few of its copies work");
         return Err(Refused::precondition("no_majority", message, "`quoin status` says what is missing"));
     }

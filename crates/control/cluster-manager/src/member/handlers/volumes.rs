@@ -1,7 +1,7 @@
 //! Requests to create, show, change and delete volumes.
 //!
-//! Replicas are placed only on nodes that are online, because a copy stays where it is put. A new leader has not heard
-//! from every node yet. It waits for the rest, even if the nodes it knows would be enough, because the others may be in
+//! Replicas are placed only on nodes that are online. A new leader has not heard from every node
+//! yet. It waits for the rest, even if the nodes it knows would be enough, because the others may be in
 //! zones that the copies should be spread over. That takes one heartbeat, or three if a node is gone. If the request
 //! has too little time left, the leader uses the nodes that are online, if there are enough.
 
@@ -112,7 +112,7 @@ pub(super) fn plan_creation(
     settings_of(request)?.check()?;
     let Some(request) = &with_key(request, from, cx)? else { return Ok(None) };
     let settings = settings_of(request)?;
-    let Some(candidates) = candidates(settings.replicas, cx)? else { return Ok(None) };
+    let Some(candidates) = candidates_for(&settings, cx)? else { return Ok(None) };
     let v1::CreateVolumeRequest { size_bytes, segment_bytes, guarded, .. } = *request;
     let segment_bytes = if segment_bytes == 0 { SEGMENT_BYTES_DEFAULT } else { segment_bytes };
     let name = request.name.clone();
@@ -178,7 +178,7 @@ pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Nex
         Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
             let (name, size_bytes) = (request.name.clone(), request.size_bytes);
             let candidates = match volume.filter(|volume| volume.lacks_segments_for(size_bytes)) {
-                Some(volume) => candidates(volume.settings.replicas, cx)?,
+                Some(volume) => candidates_for(&volume.settings, cx)?,
                 None => Some(cx.view().candidates().online),
             };
             let Some(candidates) = candidates else { return Ok(Step::Wait(Until::Decidable)) };
@@ -241,6 +241,17 @@ fn delete_with(
 
 /// The nodes that can get copies of a segment; `None` while it is worth waiting to learn more.
 pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
+    at_least(replicas, replicas, cx)
+}
+
+/// Like [`candidates`], for new segments, which can begin with fewer copies (rule C9).
+fn candidates_for(settings: &VolumeSettings, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
+    let fewest =
+        if cx.state.supports(Feature::Outages) { settings.fewest_replicas() } else { settings.replicas };
+    at_least(fewest, settings.replicas, cx)
+}
+
+fn at_least(fewest: u32, replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
     let found = cx.view().candidates();
     let (unknown, unprobed, online) = (found.unknown, found.unprobed, found.with_suspects_last());
     if unknown == 0 {
@@ -252,11 +263,11 @@ pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<C
     if cx.has_time_for(TIME_TO_PLACE) {
         return Ok(None);
     }
-    if online.len() >= replicas as usize {
+    if online.len() >= fewest as usize {
         return Ok(Some(online));
     }
     let message = format!(
-        "too few storage nodes: {replicas} are needed, {} are online, and the new leader has not heard from {unknown} others yet",
+        "too few storage nodes: {fewest} are needed, {} are online, and the new leader has not heard from {unknown} others yet",
         online.len()
     );
     Err(Refused::precondition("nodes_unknown", message, "try again in a few seconds"))

@@ -1,5 +1,5 @@
 //! Plans new copies. They replace copies that have failed, are of no use or were on a disk that is gone; complete
-//! segments that continued with one of two; and relieve nodes that are drained or much fuller than others.
+//! segments that lack copies; move copies apart; and relieve nodes that are drained or much fuller than others.
 //!
 //! A node is *lost* when it has been absent or faulty for `replace_after`, or when its operator drains it in that time.
 //! The most endangered segments come first, and repairs before moves. Changes in progress are read from the state, so
@@ -9,8 +9,10 @@ mod balance;
 mod local;
 mod outage;
 mod outdated;
+mod pairs;
 mod places;
 mod situation;
+mod spread;
 mod stuck;
 mod unwritten;
 
@@ -80,7 +82,11 @@ pub struct Plan {
     pub begin: BTreeMap<VolumeId, Vec<SegmentChange>>,
     /// Changes to abort, so that the next plan can choose other nodes for the new copies.
     pub abort: BTreeMap<VolumeId, Vec<SegmentAt>>,
-    /// Copies that lost nodes were to create, and where they go instead.
+    /// The volumes that are on too few machines, and for which there is another one, even if it is not their turn yet.
+    pub completing: BTreeSet<VolumeId>,
+    /// The volumes that have lost one of two copies, and can get another one.
+    pub replaceable_pairs: BTreeSet<VolumeId>,
+    /// Copies that absent nodes were to create, and where they go instead.
     pub place_again: BTreeMap<VolumeId, PlaceAgain>,
     /// What happens to unusable copies, by node.
     pub outlook: BTreeMap<NodeId, Outlook>,
@@ -127,7 +133,8 @@ pub fn plan(state: &State, situation: &Situation<'_>) -> Plan {
     let mut plan = Plan::default();
     let is_quiet = |node: &Node| node.health.is_online() && !node.is_drained();
     let lacks_copies = weak_volumes(state, situation).next().is_some();
-    let may_move = situation.balances || !state.index.local.is_empty();
+    let crowded = spread::volumes(state, situation);
+    let may_move = situation.balances || !crowded.is_empty() || !state.index.local.is_empty();
     let all_work = situation.failed.is_empty()
         && situation.useless.is_empty()
         && !situation.conditions.values().any(Condition::is_faulty);
@@ -137,7 +144,8 @@ pub fn plan(state: &State, situation: &Situation<'_>) -> Plan {
     }
     let mut places = Places::new(state, situation);
     plan.outage = Outage::find(state, situation.now);
-    let needs = needs(state, situation, &mut places, &mut plan);
+    let mut needs = needs(state, situation, &mut places, &mut plan);
+    pairs::sort_out(state, situation, &mut needs, &mut places, &mut plan);
     unwritten::plan(state, situation, &mut places, &mut plan);
     stuck::abort(state, situation, &needs, &mut plan);
     let is_busy =
@@ -147,6 +155,9 @@ pub fn plan(state: &State, situation: &Situation<'_>) -> Plan {
     plan.begin_all(state, situation, repairs, &mut places);
     places.begin_moves();
     plan.begin_all(state, situation, moves, &mut places);
+    if plan.outage.is_none() {
+        spread::plan(state, situation, &crowded, &mut places, &mut plan);
+    }
     // What cannot be repaired or moved now does not keep others from being moved.
     if !is_busy && plan.begin.is_empty() {
         places.keep_only_trusted();
@@ -330,6 +341,7 @@ fn tasks<'a>(
             }
             Some(_) if segment.change.is_some() || !tended.contains(&volume.id) => {
                 plan.note(why, &leaving, Outlook::Rebuilding);
+                plan.completing.extend((why == Why::Shrunk).then_some(volume.id));
             }
             Some(spare) => tasks.push(Task { why, spare, volume, at, segment, leaving }),
         }
@@ -368,11 +380,14 @@ impl Plan {
                 leaving.retain(|replica| !is_used(replica));
             }
             let has_work = why == Why::Shrunk || !leaving.is_empty();
+            let size = Size::of_new(&situation.sizes, volume, at.index, segment);
+            if why == Why::Shrunk && places.exist(volume, &Beside::staying(state, segment), size.least()) {
+                self.completing.insert(volume.id);
+            }
             if !has_work || situation.resting.contains(&id) {
                 continue;
             }
             let ids: Vec<ReplicaId> = leaving.iter().map(|replica| replica.id).collect();
-            let size = Size::of_new(&situation.sizes, volume, at.index, segment);
             let chosen = match why {
                 Why::Failed | Why::Wiped => places.same(volume, segment, &leaving, size),
                 Why::Shrunk => places.same(volume, segment, &outdated::failed(situation, id, segment), size),

@@ -1,6 +1,7 @@
 //! Where new copies may go, and how many are made at once.
 
 use super::{Obstacle, Situation, Trust, has_steward};
+use crate::crowding::Domain;
 use crate::labels::{Labels, Placement};
 use crate::node::{Mode, Node};
 use crate::planner::placement::{self, Beside, NodeLoad};
@@ -196,7 +197,7 @@ impl<'a> Places<'a> {
             return Ok(chosen);
         }
         for _ in 0..copies {
-            // A copy stays where it is put, so it waits for a busy zone instead of going to a worse one.
+            // A copy waits for a busy zone instead of going to a worse one, from which it would have to move again.
             let Some(best) = self.best_rank(volume, &beside, size.least()) else {
                 return if chosen.is_empty() { Err(Obstacle::Paused) } else { Ok(chosen) };
             };
@@ -218,6 +219,29 @@ impl<'a> Places<'a> {
             chosen.push(node);
         }
         Ok(chosen)
+    }
+
+    /// Chooses a node in a machine or zone without a copy, in place of this one.
+    pub(super) fn apart(
+        &mut self,
+        volume: &Volume,
+        segment: &Segment,
+        leaving: ReplicaId,
+        domain: Domain,
+        size: Size,
+    ) -> Option<NodeId> {
+        if self.in_vain >= IN_VAIN_MAX || self.gives_no_more(segment, &[leaving]) {
+            return None;
+        }
+        match self.best_rank(volume, &Beside::of(self.state, segment, &[leaving]), size.least()) {
+            Some((false, in_zone)) if in_zone == 0 || domain == Domain::Machine => {
+                self.choose(volume, segment, &[leaving], 1, size).ok()?.pop()
+            }
+            _ => {
+                self.in_vain += 1;
+                None
+            }
+        }
     }
 
     /// Chooses a node for a copy that stays empty for now, and so takes nobody's time.

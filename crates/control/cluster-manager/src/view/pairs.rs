@@ -1,0 +1,60 @@
+//! Whether one of two copies has a reason to continue alone (rule C3). Until it has, both keep their votes, so that the
+//! volume can be opened with whichever is there then.
+
+use super::View;
+use quoin_cluster::{Reason, Replica, Segment, Volume, VolumeStage};
+
+impl View<'_> {
+    /// Whether a client, a job or a new copy needs the volume. Checks of its copies and trims can wait.
+    pub(crate) fn is_in_demand(&self, volume: &Volume) -> bool {
+        let must_change = |segment: &Segment| {
+            segment.change.is_some()
+                && !matches!(
+                    segment.automatic_change(),
+                    Some(Reason::Balance | Reason::Local | Reason::Spread)
+                )
+        };
+        self.live.attachment_report(volume).is_some_and(|report| report.clients > 0)
+            || volume.next_in_turn().is_some()
+            || volume.is_awaited()
+            || volume.is_filling()
+            || self.duties.repair.replaceable_pairs().contains(&volume.id)
+            || (self.state.outline(volume).is_changing && volume.segments.iter().any(must_change))
+    }
+
+    /// Whether a volume could continue with one copy, but waits for an absent or faulty node because nobody needs it.
+    pub(crate) fn rests_without_majority(&self, volume: &Volume) -> bool {
+        let has_majority = |segment: &Segment| segment.is_majority(|voter| self.has_working_node(voter));
+        volume.may_shrink()
+            && !self.is_in_demand(volume)
+            && !volume.served_segments().iter().all(has_majority)
+    }
+
+    /// Whether a volume lacks a majority only because nobody needs it, as far as is known.
+    pub(crate) fn continues_on_demand(&self, volume: &Volume) -> bool {
+        if !volume.may_shrink()
+            || self.state.outline(volume).stage != VolumeStage::Ready
+            || self.is_in_demand(volume)
+            || volume.has_been_set_back()
+            || volume.serving().is_some_and(|attachment| self.is_silent(&attachment.gateway))
+        {
+            return false;
+        }
+        let report = self.live.current_report(volume);
+        let works = |copy: &Replica| {
+            self.has_working_node(copy) && report.is_none_or(|it| !it.misses(copy) && !it.has_failed(copy))
+        };
+        let can_go_alone = |copy: &Replica| works(copy) && report.is_none_or(|report| report.is_whole(copy));
+        let has_failed = |copy: &Replica| report.is_some_and(|report| report.has_failed(copy));
+        let mut lacking =
+            volume.served_segments().iter().filter(|segment| !segment.is_majority(works)).peekable();
+        lacking.peek().is_some()
+            && lacking.all(|it| {
+                it.voters().count() == 2 && it.voters().any(can_go_alone) && !it.voters().any(has_failed)
+            })
+    }
+
+    fn has_working_node(&self, copy: &Replica) -> bool {
+        self.state.is_there(copy) && self.fault_of(&self.state.nodes()[&copy.node]).is_none()
+    }
+}
