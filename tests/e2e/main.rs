@@ -49,6 +49,7 @@ mod migration;
 mod names;
 mod nbd_access;
 mod network;
+mod outages;
 mod pacemaker;
 mod packages;
 mod partitions;

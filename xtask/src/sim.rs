@@ -33,6 +33,8 @@ const SEEDS: &[(&str, u64)] = &[
     ("salvages", 8),
     ("clones-salvages", 6),
     ("restores-salvages", 2),
+    ("absences", 15),
+    ("clones-absences", 3),
     ("swarm", 25),
     ("groups", 15),
     ("regroups", 10),

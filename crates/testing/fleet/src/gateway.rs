@@ -6,6 +6,7 @@ use crate::sources::Work;
 use crate::{Layout, Managers};
 use quoin_api::v1::{self, ReplicaHealth, ReplicaRole};
 use quoin_cluster::State;
+use quoin_cluster::majority::halves;
 use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::GatewayWatch;
 use quoin_types::{GatewayId, Moment, NodeId};
@@ -90,6 +91,8 @@ struct Served {
     generations: Vec<u64>,
     /// The members of all segments, with their nodes.
     members: Vec<(u64, u64)>,
+    /// The nodes of the segments with two voters. Without one of those, it gets nothing done.
+    paired: BTreeSet<u64>,
     work: Work,
     /// The members that have failed, or were on disks which their nodes have replaced.
     wiped: BTreeSet<u64>,
@@ -99,6 +102,8 @@ struct Served {
     taken: Vec<u64>,
     /// The members of groups that it has placed.
     pauses: BTreeMap<u64, v1::Pause>,
+    /// The comparison that it was asked for, which ends at once.
+    comparison: Option<v1::Comparison>,
     /// Kept for as long as nothing changes.
     report: Option<v1::AttachmentReport>,
 }
@@ -136,6 +141,7 @@ impl Gateway {
                 knows_publications: true,
                 knows_groups: true,
                 knows_turns: true,
+                knows_comparisons: true,
                 probes: true,
                 knows_sources: true,
                 knows_encryption: true,
@@ -320,7 +326,9 @@ impl Gateway {
             let slowdown = if self.slow_fills.contains(&report.volume) { 1000 } else { 1 };
             let fill_time = Some(self.layout.copy_time * slowdown)
                 .filter(|_| !self.stalled_fills.contains(&report.volume));
-            served.work.report(report, fill_time, &self.keys, now);
+            if report.available {
+                served.work.report(report, fill_time, &self.keys, now);
+            }
             report.exclusive &= !self.awaits_leases;
             report.may_freeze = self.freeze.is_some();
             if let Some(freeze) = self.freeze.filter(|freeze| *freeze != v1::Freeze::Unspecified) {
@@ -347,7 +355,9 @@ impl Gateway {
                     || self.failed.contains(&replica.id)
             };
             let taking = volume.snapshots.iter().filter(|one| one.state() == v1::SnapshotState::Taking);
+            let pairs = volume.segments.iter().flat_map(halves).filter(|voters| voters.len() == 2);
             *served = Served {
+                paired: pairs.flatten().map(|voter| voter.node).collect(),
                 taken: taking.map(|snapshot| snapshot.id).collect(),
                 unchanged_since: served.unchanged_since.filter(|_| served.attachment.epoch == volume.epoch),
                 wiped: members().filter(is_wiped).map(|replica| replica.id).collect(),
@@ -357,6 +367,7 @@ impl Gateway {
                 members: members().map(|replica| (replica.id, replica.node)).collect(),
                 filled: learners.map(|replica| (replica.id, filled(replica.id))).collect(),
                 pauses: pauses(volume, &served.pauses, self.is_impatient),
+                comparison: volume.comparison.clone().map(|asked| v1::Comparison { running: false, ..asked }),
                 report: None,
             };
         }
@@ -429,13 +440,15 @@ impl Served {
             generation: *generation,
             settled: true,
         };
+        let has_both = self.paired.is_disjoint(&obstacles.closed);
         let report = v1::AttachmentReport {
             volume,
             epoch: self.attachment.epoch,
             clients: u32::from(!self.attachment.steward),
-            available: true,
-            exclusive: true,
-            snapshots: self.taken.clone(),
+            available: has_both,
+            exclusive: has_both,
+            snapshots: if has_both { self.taken.clone() } else { Vec::new() },
+            comparison: self.comparison.clone(),
             pauses: self.pauses.iter().map(|(id, pause)| (*id, (*pause).into())).collect(),
             replicas: self.members.iter().map(replica).collect(),
             segments: (0..).zip(&self.generations).map(segment).collect(),

@@ -9,6 +9,7 @@
 mod gateway;
 mod keys;
 mod layout;
+mod machines;
 mod managers;
 pub mod network;
 mod node;
@@ -18,6 +19,7 @@ mod sources;
 pub use gateway::{Gateway, Life};
 pub use keys::Keys;
 pub use layout::Layout;
+pub use machines::Outage;
 pub use managers::{Managers, Meter};
 pub use node::{Defect, Node};
 
@@ -156,7 +158,7 @@ impl Fleet {
     /// The managers refuse the request.
     pub fn ask_as(&mut self, id: quoin_cluster::RequestId, request: &Request) -> Result<Reply, Refused> {
         self.until_answered(request, None, |Managers { network, .. }| {
-            network.request(network.leader().unwrap_or(1), id, request.clone()).expect("a running manager")
+            network.request(network.contact(), id, request.clone()).expect("a running manager")
         })
     }
 

@@ -1,5 +1,6 @@
 //! A fleet's managers with their directories, and what their work costs in real time.
 
+use crate::Outage;
 use crate::layout::id;
 use crate::network::{Network, peers};
 use prost::Message;
@@ -9,6 +10,7 @@ use quoin_cluster_manager::member::{Answer, Member, MemberConfig, Request, Ticke
 use quoin_disk::Dir;
 use quoin_os::clock;
 use quoin_types::Moment;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// What the managers have done. The times are real ones, and never influence the simulation.
@@ -35,6 +37,8 @@ pub struct Managers {
     /// The running managers.
     pub network: Network,
     directories: Vec<Box<dyn Dir>>,
+    /// Those that stand still, by machine.
+    hung: BTreeMap<u64, Member>,
     replace_after: Duration,
     /// The revision of the state whose invariants were checked last.
     checked: u64,
@@ -46,6 +50,7 @@ impl Managers {
             meter: Meter::default(),
             network: Network::new(1),
             directories: Vec::new(),
+            hung: BTreeMap::new(),
             replace_after,
             checked: 0,
         }
@@ -63,7 +68,7 @@ impl Managers {
 
     /// The leader, or the first manager while there is none.
     pub fn leader(&self) -> &Member {
-        &self.network.members[&self.network.leader().unwrap_or(1)]
+        &self.network.members[&self.network.contact()]
     }
 
     /// Starts the next manager, and returns its number.
@@ -79,6 +84,23 @@ impl Managers {
         let config =
             MemberConfig { replace_after: self.replace_after, ..self.network.config(number, peers(3)) };
         self.network.start(number, config, &*self.directories[index]);
+    }
+
+    pub(crate) fn take_away(&mut self, machine: u64, outage: Outage) {
+        match outage {
+            Outage::Dead => return self.network.lose(machine),
+            Outage::Hung => self.hung.extend(self.network.members.remove_entry(&machine)),
+            Outage::CutOff => {}
+        }
+        self.network.silent.insert(machine);
+    }
+
+    pub(crate) fn bring_back(&mut self, machine: u64, outage: Outage) {
+        self.network.silent.remove(&machine);
+        self.network.members.extend(self.hung.remove_entry(&machine));
+        if outage == Outage::Dead && machine as usize <= self.directories.len() {
+            self.restart(machine as usize - 1);
+        }
     }
 
     /// Suspends all machines: the clock moves on, and nothing else happens.
@@ -99,7 +121,7 @@ impl Managers {
 
     /// Begins a request, without letting time pass.
     pub fn request(&mut self, request: Request) -> Ticket {
-        let (leader, request_id) = (self.network.leader().unwrap_or(1), self.network.request_id());
+        let (leader, request_id) = (self.network.contact(), self.network.request_id());
         self.network.request(leader, request_id, request).expect("a running manager")
     }
 

@@ -77,6 +77,8 @@ pub struct Network {
     pub faults: Faults,
     /// Until when two machines, the lower number first, cannot reach each other.
     pub cut_until: BTreeMap<(u64, u64), Moment>,
+    /// The machines that nothing reaches or leaves, not even an error.
+    pub(crate) silent: BTreeSet<u64>,
     /// The machines whose managers look like the first release to the others: they do not greet.
     pub older: BTreeSet<u64>,
     /// The source of all chance.
@@ -104,6 +106,7 @@ impl Network {
             answers: BTreeMap::new(),
             faults: Faults::default(),
             cut_until: BTreeMap::new(),
+            silent: BTreeSet::new(),
             older: BTreeSet::new(),
             random: Random::new(seed),
             hosts: BTreeMap::new(),
@@ -149,8 +152,15 @@ impl Network {
 
     /// The machine of the manager that leads in the newest term.
     pub fn leader(&self) -> Option<u64> {
-        let leaders = self.members.iter().filter(|(_, member)| member.leads());
+        let leaders =
+            self.members.iter().filter(|(machine, member)| member.leads() && !self.silent.contains(machine));
         leaders.max_by_key(|(_, member)| member.term()).map(|(machine, _)| *machine)
+    }
+
+    /// The machine that gets requests: the leader's, or the first in reach while there is none.
+    pub(crate) fn contact(&self) -> u64 {
+        let first = || self.members.keys().copied().find(|machine| !self.silent.contains(machine));
+        self.leader().or_else(first).expect("a running manager")
     }
 
     /// A new request id.
@@ -210,7 +220,9 @@ impl Network {
             links.find(|(_, link)| link.front().is_some_and(|(at, _)| *at <= self.now))?;
         let (_, parcel) = link.pop_front()?;
         let is_cut = self.cut_until.get(&(from.min(to), from.max(to))).is_some_and(|until| *until > self.now);
-        let arrives = !is_cut && !self.random.one_in(self.faults.loss) && self.members.contains_key(&to);
+        let is_silent = self.silent.contains(&from) || self.silent.contains(&to);
+        let arrives =
+            !is_cut && !is_silent && !self.random.one_in(self.faults.loss) && self.members.contains_key(&to);
         let has_older = self.older.contains(&from) || self.older.contains(&to);
         match parcel {
             Parcel::Greeted(address, greeted) => {
@@ -231,7 +243,7 @@ impl Network {
                 }
                 if arrives {
                     self.receive(to, envelope);
-                } else {
+                } else if !is_silent {
                     self.with_member(from, |member, _| member.unreachable(envelope.to));
                 }
             }

@@ -38,6 +38,8 @@ pub struct Node {
     pub disk_format: u32,
     /// The id that it has, or had when it last ran.
     pub(crate) last_id: NodeId,
+    /// Whether its machine is away.
+    pub(crate) is_silent: bool,
     /// Since when it has had that defect.
     defect_since: Moment,
     layout: Layout,
@@ -88,6 +90,7 @@ impl Node {
             heartbeats: 0,
             space_since: 0,
             last_id: NodeId(number),
+            is_silent: false,
             defect_since: Moment::ZERO,
             layout: *layout,
             who,
@@ -106,7 +109,11 @@ impl Node {
     }
 
     pub(crate) fn is_up(&self) -> bool {
-        self.id().is_some()
+        self.id().is_some() && !self.is_silent
+    }
+
+    pub(crate) fn is_on(&self, machine: u64) -> bool {
+        self.who.machine == format!("machine-{machine}")
     }
 
     /// Ends it without a word.
@@ -142,6 +149,9 @@ impl Node {
         sizes: &CopyBytes,
         is_due: bool,
     ) {
+        if self.is_silent {
+            return;
+        }
         if self.defect.is_none() {
             self.defect_since = managers.now();
         }

@@ -371,7 +371,12 @@ impl Setup {
         self.volumes.truncate(1);
         let volume = &mut self.volumes[0];
         volume.segments = 1;
-        volume.segment_bytes = EXTENT_BYTES * if episode == Episode::Salvage { 24 } else { MAPPED_EXTENTS };
+        let extents = match episode {
+            Episode::AbsentMachine => 8,
+            Episode::Salvage => 24,
+            _ => MAPPED_EXTENTS,
+        };
+        volume.segment_bytes = EXTENT_BYTES * extents;
         volume.min_replicas = u32::from(volume.replicas == 2);
         Self {
             nodes: volume.replicas + usize::from(episode == Episode::LostBlock),

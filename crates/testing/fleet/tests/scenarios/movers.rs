@@ -92,7 +92,10 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(seed: u64, movers: usize, wrap_up_after: Duration) -> Self {
-        let fleet = with_monday(SMALL);
+        Self::beside(with_monday(SMALL), seed, movers, wrap_up_after)
+    }
+
+    pub(crate) fn beside(fleet: Fleet, seed: u64, movers: usize, wrap_up_after: Duration) -> Self {
         let series =
             Series { cluster: fleet.state().cluster_id().unwrap(), volume: lineage::named(&fleet, "db").id };
         let (objects, random) = (MemoryBucket::default(), Random::new(seed));

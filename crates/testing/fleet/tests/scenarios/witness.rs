@@ -7,7 +7,11 @@ use quoin_cluster_manager::member::Caller;
 
 /// Three machines with a manager each. The third has no storage node, and has not joined.
 pub(crate) fn two_servers() -> Fleet {
-    let layout = Layout { nodes: 2, gateways: 1, volumes: 0, attached: 0, copy_time: SECOND, ..USUAL };
+    three_machines(Layout { nodes: 2, gateways: 1, volumes: 0, attached: 0, copy_time: SECOND, ..USUAL })
+}
+
+/// A cluster with a CA, whose managers are on the first three machines.
+pub(crate) fn three_machines(layout: Layout) -> Fleet {
     let mut fleet = start(layout);
     for number in 1..=3 {
         fleet.managers.network.hosts.insert(number, Host::reported(&format!("machine-{number}"), ""));
@@ -70,6 +74,7 @@ fn a_third_server_ends_the_default_even_if_it_is_empty_or_down() {
         } else {
             join(&mut fleet, asking(1, "machine-4", 11)).unwrap();
         }
-        assert_eq!(created(&mut fleet, "db", 0).unwrap_err().code, "too_few_nodes");
+        let expected = if has_disk { Ok((3, None)) } else { Err("too_few_nodes") };
+        assert_eq!(created(&mut fleet, "db", 0).map_err(|refused| refused.code), expected);
     }
 }

@@ -65,8 +65,8 @@ impl Copies {
         if self.last.get(&volume.id).is_some_and(|last| last.revision == volume.revision) {
             return Ok(());
         }
-        // No gateway knows the segments by which a volume is still growing, so their copies hold nothing.
-        let voters = volume.served_segments().iter().flat_map(Segment::voters);
+        // No gateway knows the segments that are still being created, so their copies hold nothing.
+        let voters = volume.usable_segments().iter().flat_map(Segment::voters);
         self.have_voted.extend(voters.map(|voter| voter.id));
         let Some(last) = self.last.insert(volume.id, volume.clone()).filter(|_| keep_outdated) else {
             return Ok(());

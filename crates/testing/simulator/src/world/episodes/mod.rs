@@ -1,6 +1,7 @@
 //! Chains of faults that are too long for chance, with outcomes that can be checked exactly. An episode happens to the
 //! first volume before the random faults begin, so all other operations then meet what it has left.
 
+mod absent_machine;
 mod dropped_write;
 mod lost_block;
 mod reverted_disk;
@@ -20,13 +21,14 @@ use serde::Deserialize;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Episode {
+    AbsentMachine,
     LostBlock,
     DroppedWrite,
     RevertedDisk,
     Salvage,
 }
 
-/// The volume of an episode. It has one segment.
+/// The volume of an episode. It begins with one segment.
 struct Subject {
     id: VolumeId,
     size_bytes: u64,
@@ -46,6 +48,7 @@ impl World {
         self.write_all(&subject)?;
         self.await_all_copies()?;
         match episode {
+            Episode::AbsentMachine => self.do_without_a_machine(&subject),
             Episode::LostBlock => self.lose_a_block(&subject),
             Episode::DroppedWrite => self.drop_a_write(&subject),
             Episode::RevertedDisk => self.revert_a_disk(&subject),
