@@ -27,8 +27,13 @@ struct Small(TempDir);
 impl Small {
     #[track_caller]
     fn mount() -> Self {
+        Self::of(FILESYSTEM_MIB)
+    }
+
+    #[track_caller]
+    fn of(mib: u64) -> Self {
         let dir = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().unwrap();
-        let options = format!("size={FILESYSTEM_MIB}m");
+        let options = format!("size={mib}m");
         let path = dir.path().display().to_string();
         run(&mut program("mount", &["-t", "tmpfs", "-o", &options, "quoin-e2e", &path]), PATIENCE).ok();
         Self(dir)
@@ -270,4 +275,51 @@ fn a_cluster_starts_again_on_a_full_filesystem() {
     small.fill("rest", FILESYSTEM_MIB);
     dev.start_again(&[]);
     overwrite_and_read(&mut dev.nbd(), &written, 3);
+}
+
+#[test]
+fn in_a_full_repository_backups_are_restored_and_deleted_again_and_again() {
+    let small = Small::of(24);
+    let dev = Dev::start(&["--size", "2MiB"]);
+    dev.control("stop", "mover-1").ok();
+    move_dir(&dev.dir().join("backups"), &small.path("backups"));
+    dev.control("start", "mover-1").ok();
+    let mut data = Vec::new();
+    for name in ["monday", "tuesday", "wednesday"] {
+        data = (0..512).flat_map(|_| quoin_backup_shell::random::<4096>()).collect();
+        dev.try_nbd("vol1").unwrap().write(0, &data).unwrap();
+        dev.quoin(&["backup", "create", "vol1", name]).ok();
+    }
+    let until_idle = || {
+        until("the jobs to end", PATIENCE, || match dev.quoin(&["backup", "jobs"]).ok().stdout {
+            jobs if jobs.contains("no jobs") => Ok(()),
+            jobs => Err(jobs),
+        });
+    };
+    let mut fillers = 0;
+    let mut fill = || {
+        until_idle();
+        fillers += 1;
+        small.fill(&fillers.to_string(), 24);
+        fs::metadata(small.path(&fillers.to_string())).unwrap().len()
+    };
+    let spares = || fs::read_dir(small.path("backups/reserve")).map_or(0, Iterator::count);
+    let complete = spares();
+    fill();
+    for name in ["monday", "tuesday"] {
+        dev.quoin(&["backup", "restore", "vol1@wednesday", "--to", name, "--wait"]).ok();
+        assert!(dev.try_nbd(name).unwrap().read(0, 2 << 20).unwrap() == data);
+        fill();
+        dev.quoin(&["backup", "delete", &format!("vol1@{name}")]).ok();
+        assert!(fill() > MIB, "the space of {name} has not come back");
+        assert_eq!(spares(), complete);
+    }
+    dev.quoin(&[
+        "backup",
+        "check",
+        "vol1@wednesday",
+        "--config",
+        &dev.dir().join("config/mover-1.toml").display().to_string(),
+    ])
+    .ok();
 }

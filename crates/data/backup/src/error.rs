@@ -89,6 +89,11 @@ impl Error {
         matches!(self, Self::Missing { .. } | Self::Damaged { .. })
     }
 
+    /// Whether the store has no room.
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Bucket { trouble, .. } if trouble.cause == Cause::Full)
+    }
+
     /// Whether a head is lost or damaged, which stops the jobs of its series until it is [repaired](crate::repair).
     pub fn is_about_head(&self) -> bool {
         match self {
@@ -112,7 +117,7 @@ impl Error {
                 Cause::Denied => {
                     "reading backups needs the permissions to list and read; making or restoring them also to write and delete"
                 }
-                Cause::Full => "make room, or raise the quota",
+                Cause::Full => "make room, for example with `quoin backup delete`, or raise the quota",
                 Cause::Unreachable => "check the network, `endpoint` and `ca_file`, and try again",
                 Cause::Other => "check the repository's settings and the server's log",
             },

@@ -117,9 +117,10 @@ impl Work {
                 Outcome::Complete(_) => AttemptEnd::Done,
                 Outcome::Partial => AttemptEnd::Partial,
             }),
-            Task::Upkeep(upkeep) => {
-                return upkeep.run(repository, order).await.unwrap_or_else(|error| result_of(&error));
-            }
+            Task::Upkeep(upkeep) => match upkeep.run(repository, order).await {
+                Ok(result) => return result,
+                Err(error) => Err(error),
+            },
             // If the backup is not listed, an earlier attempt may have deleted it.
             Task::Delete(name) => {
                 let edited =
@@ -127,6 +128,11 @@ impl Work {
                 edited.await.map(|_| AttemptEnd::Done)
             }
         };
+        // B2: this makes room for the next attempt. The collection that would do so may be waiting behind this job.
+        if let Some(accepted) = order.accepted.filter(|_| ended.as_ref().is_err_and(Error::is_full)) {
+            // The job's own trouble matters more than whether this works.
+            let _ = quoin_backup::collect(repository, order.series, accepted).await;
+        }
         match ended {
             Ok(end) => v1::AttemptResult {
                 end: end.into(),

@@ -3,7 +3,7 @@
 use super::Duty;
 use crate::view::View;
 use crate::view::backups::{awaits_snapshot, can_do, subject};
-use quoin_cluster::backups::{Attempt, Job, Task};
+use quoin_cluster::backups::{Attempt, Job, Series, Task};
 use quoin_cluster::commands::{AbandonBackupJob, AttemptResult, BeginAttempt, EndAttempt};
 use quoin_cluster::planner::expiry;
 use quoin_cluster::{ClusterTime, Command};
@@ -35,16 +35,27 @@ impl Duty for BackupJobs {
             let room = if job.task.is_about_pin() { &mut pin_room } else { &mut room };
             room.entry(attempt.instance).and_modify(|room| *room = room.saturating_sub(1));
         }
-        let (before, mut busy) = (std::mem::take(&mut self.failed_at), BTreeSet::new());
+        let before = std::mem::take(&mut self.failed_at);
+        let running = backups.pending().filter(|job| job.attempt.is_some() && !job.task.is_about_pin());
+        let mut busy: BTreeSet<Series> = running.map(Job::series).collect();
+        let mut pausing = BTreeMap::<Series, &str>::new();
         for job in backups.pending() {
             // The jobs of a series keep their order, even if the first one has to wait.
             let is_next = job.task.is_about_pin() || busy.insert(job.series());
+            let is_next = is_next && pausing.get(&job.series()).is_none_or(|name| may_overtake(job, name));
+            let is_pausing = job.attempt.is_none() && !self.has_paused(view, job, &before);
+            if is_next
+                && is_pausing
+                && let Task::BackUp { name, .. } = &job.task
+            {
+                busy.remove(&job.series());
+                pausing.insert(job.series(), name);
+            }
             let room = if job.task.is_about_pin() { &mut pin_room } else { &mut room };
             let command = match &job.attempt {
                 Some(attempt) => ended(view, job, attempt).or_else(|| without_snapshot(view, job)),
                 None => without_snapshot(view, job).or_else(|| reprieved(view, job)).or_else(|| {
-                    let may_begin =
-                        is_next && self.has_paused(view, job, &before) && commands.len() < AT_ONCE;
+                    let may_begin = is_next && !is_pausing && commands.len() < AT_ONCE;
                     if may_begin { assign(view, job, room) } else { None }
                 }),
             };
@@ -89,6 +100,12 @@ impl BackupJobs {
         self.failed_at.insert((job.id, job.failures), since);
         view.now().since(since) >= view.live.interval() * 2_u32.saturating_pow(job.failures - 1)
     }
+}
+
+/// Whether a job may run while an earlier backup of its series pauses after failures. That may lack the room which the job
+/// makes.
+fn may_overtake(job: &Job, backup: &str) -> bool {
+    job.task == Task::Collect || matches!(&job.task, Task::Delete { name } if name != backup)
 }
 
 /// Ends an attempt whose mover has finished it, or is gone.

@@ -2,6 +2,7 @@
 //! directory. This module adds what else a repository relies on.
 
 use super::lane::Lane;
+use super::reserve::{Claim, Reserve};
 use super::{Limit, push_listed, trouble};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -26,6 +27,7 @@ pub(super) struct Directory {
     /// Its device and inode when the store was created.
     identity: (u64, u64),
     files: Arc<LocalFileSystem>,
+    reserve: Arc<Reserve>,
     lane: Arc<Lane>,
     patience: Duration,
 }
@@ -35,7 +37,8 @@ impl Directory {
         let identity = identity(path)?;
         let files = LocalFileSystem::new_with_prefix(path).map_err(|error| trouble::of_file(&error))?;
         let files = Arc::new(files.with_fsync(true));
-        Ok(Self { path: path.to_owned(), identity, files, lane: Lane::of(path), patience })
+        let reserve = Arc::new(Reserve::of(path));
+        Ok(Self { path: path.to_owned(), identity, files, reserve, lane: Lane::of(path), patience })
     }
 
     pub(super) async fn get(
@@ -58,11 +61,18 @@ impl Directory {
             limit.wait_for(data.clone()).await;
         }
         // A slow share gives no sign of life until a whole pack is synced.
-        self.guarded(self.patience.saturating_mul(2), move |own: &Self| own.write(&name, data)).await
+        self.guarded(self.patience.saturating_mul(2), move |own: &Self| own.write(&name, &data)).await
     }
 
     pub(super) async fn delete(&self, name: String) -> Result<(), Trouble> {
-        let work = move |own: &Self| remove(&own.path.join(name)).map_err(|error| trouble::of_io(&error));
+        let work = move |own: &Self| {
+            remove(&own.path.join(&name)).map_err(|error| trouble::of_io(&error))?;
+            if Claim::of(&name).is_some() {
+                // If this has not freed enough, the next deletion may.
+                let _ = own.reserve.refill();
+            }
+            Ok(())
+        };
         self.guarded(self.patience, work).await
     }
 
@@ -98,7 +108,21 @@ impl Directory {
         Err(Trouble { cause: Cause::NoBucket, detail: "it was unmounted or replaced".to_owned() })
     }
 
-    fn write(&self, name: &str, data: Bytes) -> Result<(), Trouble> {
+    fn write(&self, name: &str, data: &Bytes) -> Result<(), Trouble> {
+        let plainly = || self.write_new(name, data.clone());
+        match Claim::of(name) {
+            None => plainly(),
+            Some(Claim::Nothing) => self.reserve.refill().and_then(|()| plainly()),
+            Some(claim) => match plainly() {
+                Err(trouble) if trouble.cause == Cause::Full => {
+                    self.reserve.spend(claim, &self.path.join(name), data, || self.prepare(name), plainly)
+                }
+                written => written,
+            },
+        }
+    }
+
+    fn write_new(&self, name: &str, data: Bytes) -> Result<(), Trouble> {
         self.prepare(name).map_err(|error| trouble::of_io(&error))?;
         let path = super::parse_path(name)?;
         let put = self.files.put_opts(&path, data.into(), PutOptions::default()).now_or_never();

@@ -6,6 +6,7 @@ mod directory;
 mod lane;
 mod limit;
 mod replies;
+mod reserve;
 mod s3;
 mod trouble;
 

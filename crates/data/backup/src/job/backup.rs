@@ -206,7 +206,7 @@ pub async fn back_up(
         };
         match update.run(&mut cursor).await {
             Ok(()) => break (update.manifest, update.usage, update.stop, resumed, update.has_met_damage),
-            Err(Halt::Failed(error)) => return Err(error),
+            Err(Halt::Failed(error)) => return Err(packer.fail(error).await),
             // Parts of the index that this job has no reason to read may be lost too, so it begins again.
             Err(Halt::Unsound(pack)) => {
                 packer.discard();
@@ -222,7 +222,9 @@ pub async fn back_up(
     if let Some(base) = head.backups.last_mut().filter(|_| head.partial.is_none()) {
         base.is_damaged |= is_base_damaged;
     }
-    packer.flush().await?;
+    if let Err(error) = packer.flush().await {
+        return Err(packer.fail(error).await);
+    }
     progress.set_uploaded(packer.uploaded_bytes);
     let uploaded_bytes =
         packer.uploaded_bytes.saturating_add(resumed.map_or(0, |bookmark| bookmark.uploaded_bytes));
@@ -243,7 +245,9 @@ pub async fn back_up(
         is_damaged: false,
         about: subject.about.clone(),
     });
-    repository.put(order.series, Kind::Usage, order.job, &usage.encode()).await?;
+    if let Err(error) = repository.put(order.series, Kind::Usage, order.job, &usage.encode()).await {
+        return Err(packer.fail(error).await);
+    }
     repository.put(order.series, Kind::Manifest, order.job, &manifest.encode()).await?;
     head.backups.extend(manifest.backup.clone());
     head.partial = stop.is_some().then_some(order.job);

@@ -32,6 +32,8 @@ pub(super) struct Packer<'a> {
     /// The packs of data and of the index that are being filled.
     open: [Option<Pack>; 2],
     uploads: VecDeque<(u64, Pending<()>)>,
+    /// The names of all packs that it has begun to upload.
+    sent: Vec<String>,
     /// The size of the packs that are known to be durable.
     pub(super) uploaded_bytes: u64,
 }
@@ -43,8 +45,8 @@ impl<'a> Packer<'a> {
         tuning: Tuning,
         progress: &'a Progress,
     ) -> Self {
-        let (open, uploads) = Default::default();
-        Self { repository, order, tuning, progress, next_number: 0, open, uploads, uploaded_bytes: 0 }
+        let (open, uploads, sent) = Default::default();
+        Self { repository, order, tuning, progress, next_number: 0, open, uploads, sent, uploaded_bytes: 0 }
     }
 
     /// Adds a piece. Its entry may only be named by a manifest after [`Self::flush`].
@@ -86,11 +88,26 @@ impl<'a> Packer<'a> {
         self.open = Default::default();
     }
 
+    /// Ends a job that has failed before it sent its manifest, so that nothing names its packs. In a full store it deletes
+    /// them, because a collection could only do so after a later head. Returns the error.
+    pub(super) async fn fail(&mut self, error: Error) -> Error {
+        if error.is_full() {
+            while self.wait_until(0).await.is_err() {}
+            for name in &self.sent {
+                if self.repository.bucket.delete(name).await.is_err() {
+                    break;
+                }
+            }
+        }
+        error
+    }
+
     async fn upload(&mut self, mut pack: Pack) -> Result<(), Error> {
         self.wait_until(self.tuning.uploads.saturating_sub(1)).await?;
         let contents_bytes = pack.sealer.push(&pack.contents) as u32;
         let object = pack.sealer.finish(&contents_bytes.to_le_bytes());
         self.uploads.push_back((object.len() as u64, self.repository.bucket.put(&pack.name, object)));
+        self.sent.push(pack.name);
         Ok(())
     }
 

@@ -268,3 +268,31 @@ fn check(site: &Site, jobs: &BTreeMap<u64, (String, bool)>, listed: &BTreeMap<St
         }
     }
 }
+
+/// Has the backup `old`, and room for one of the next backup's two packs. That is called `new`, and keeps failing.
+fn with_full_repository() -> (Site, u64) {
+    let mut site = Site::new(1, 1, HOUR);
+    site.movers[0].packs_max = 3;
+    let old = site.back_up("db", "old");
+    site.finish(&[0], old);
+    let new = site.back_up("db", "new");
+    site.until(&[0], false, |site| site.job(new).failures == 2);
+    (site, new)
+}
+
+#[test]
+fn a_backup_that_does_not_fit_gives_its_space_back() {
+    let (mut site, _) = with_full_repository();
+    assert_eq!(backup_policies::objects(&site, "data/").len(), 1);
+    assert_eq!(site.names(), ["old"]);
+}
+
+#[test]
+fn a_deletion_makes_room_for_a_backup_that_keeps_failing_but_does_not_overtake_its_own() {
+    let (mut site, new) = with_full_repository();
+    // The collection comes after both, so the backup has to collect by itself.
+    let [_, own] = ["old", "new"].map(|name| site.fleet.call(site.deleting(name)).unwrap().job.unwrap().id);
+    assert_eq!(site.finish(&[0], new).stage, JobStage::Done);
+    site.finish(&[0], own);
+    assert_eq!(site.names(), [""; 0]);
+}

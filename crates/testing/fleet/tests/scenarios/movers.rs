@@ -67,6 +67,8 @@ pub(crate) struct Process {
     pub(crate) lookout: Lookout,
     /// Whether the bucket refuses its writes.
     pub(crate) is_read_only: bool,
+    /// The bucket refuses its packs once it has so many.
+    pub(crate) packs_max: usize,
     access: Access,
     running: BTreeMap<u64, Running>,
 }
@@ -111,6 +113,7 @@ impl Site {
             site.movers.push(Process {
                 core,
                 is_read_only: false,
+                packs_max: usize::MAX,
                 lookout: Lookout::default(),
                 access,
                 running: BTreeMap::new(),
@@ -166,7 +169,7 @@ impl Site {
 
     /// Lets a mover make so many calls to the bucket. With `loses_replies` they take effect, but fail.
     pub(crate) fn work(&mut self, index: usize, calls: usize, loses_replies: bool) {
-        let Process { core, access, running, is_read_only, .. } = &mut self.movers[index];
+        let Process { core, access, running, is_read_only, packs_max, .. } = &mut self.movers[index];
         for _ in 0..calls {
             running.retain(|number, one| match one.advance() {
                 Some(result) => {
@@ -178,6 +181,13 @@ impl Site {
             let Some(call) = access.calls.take() else { return };
             if *is_read_only && matches!(call, BucketCall::Put { .. } | BucketCall::Delete { .. }) {
                 call.fail(Trouble { cause: Cause::Denied, detail: String::new() });
+                continue;
+            }
+            let is_pack = |name: &&String| name.starts_with("data/") || name.starts_with("index/");
+            if matches!(&call, BucketCall::Put { name, .. } if is_pack(&name))
+                && self.objects.objects.keys().filter(is_pack).count() >= *packs_max
+            {
+                call.fail(Trouble { cause: Cause::Full, detail: String::new() });
                 continue;
             }
             let deliver = self.objects.apply(call);
