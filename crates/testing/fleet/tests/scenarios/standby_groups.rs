@@ -118,3 +118,19 @@ fn a_volume_without_new_backups_holds_up_its_group_only_for_a_while() {
     site.lagging = None;
     assert_eq!(settle(&mut site), [vec![4], vec![4]]);
 }
+
+#[test]
+fn no_member_is_promoted_if_the_backup_that_one_is_copying_lacks_an_object() {
+    let mut site = with_log_ahead();
+    let pack = backup_policies::objects(&site, &format!("data/{}/", site.series)).pop().unwrap();
+    site.objects.objects.remove(&pack);
+    let listed = call(&mut site, v1::ListStandbysRequest {}).unwrap().standbys;
+    let choices = listed.into_iter().map(|status| v1::PromotionChoice {
+        volume: status.volume,
+        backup: status.standby.unwrap().round.or(status.fallback).unwrap().backup,
+        is_offline: false,
+    });
+    let request = v1::PromoteStandbysRequest { choices: choices.collect(), force: true };
+    assert_eq!(pinning(&mut site, request).unwrap_err().code, "backup_incomplete");
+    assert_eq!(BOTH.map(|name| hours(&site, name)), [vec![0], vec![1, 0]]);
+}

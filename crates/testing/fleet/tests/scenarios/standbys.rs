@@ -401,6 +401,45 @@ fn a_standby_is_not_promoted_to_a_backup_in_which_its_round_has_met_damage() {
 }
 
 #[test]
+fn a_promotion_checks_the_backup_that_a_round_is_still_copying() {
+    for force in [false, true] {
+        let mut site = with_standby();
+        stall_fills(&mut site, true);
+        let name = demote(&mut site);
+        site.until(&[0], false, |site| named(&site.fleet, "copy").is_filling());
+        let request = promoting(&mut site, &["copy"], &name, force, false);
+        let pack = objects(&site, "data/").pop().unwrap();
+        let lost = site.objects.objects.remove(&pack).unwrap();
+        assert_eq!(pinning(&mut site, request.clone()).unwrap_err().code, "backup_incomplete");
+        assert_eq!(objects(&site, "promotions/"), [""; 0]);
+
+        site.objects.objects.insert(pack, lost);
+        if force {
+            site.movers[0].is_read_only = true;
+            pinning(&mut site, request).unwrap();
+        } else {
+            promote(&mut site, "copy", &name).unwrap();
+        }
+        assert_eq!(named(&site.fleet, "copy").restoring().unwrap().backup.name, name);
+    }
+}
+
+#[test]
+fn without_a_check_a_standby_is_only_promoted_to_what_it_has() {
+    let mut site = with_standby();
+    begin_round(&mut site, "tuesday");
+    let snapshot = standby(&site, "copy").reached.unwrap().snapshot;
+    let [unchecked, whole] = ["tuesday", "monday"].map(|to| promoting(&mut site, &["copy"], to, true, false));
+    site.movers[0].core.on_opened("main", Err("it is away".to_owned()));
+    assert_eq!(call(&mut site, unchecked.clone()).unwrap_err().code, "repository_unusable");
+    site.fleet.run(10 * SECOND);
+    assert_eq!(site.fleet.call(unchecked).unwrap_err().code, "no_mover");
+    site.fleet.call(whole).unwrap();
+    site.fleet.until(MINUTE, |fleet| named(fleet, "copy").rollback.is_none());
+    assert_eq!(named(&site.fleet, "copy").source.map(|source| source.snapshot), snapshot);
+}
+
+#[test]
 fn undoing_a_demotion_cancels_its_backup() {
     let mut site = with_backup(1);
     let job = call(&mut site, v1::DemoteVolumeRequest { volume: "db".into(), ..Default::default() }).unwrap();

@@ -123,6 +123,23 @@ pub(super) fn pinned<R>(
     pinned_on(terms(None, false), backup, volume, cx)
 }
 
+/// Has a mover look for the objects of a backup that a volume has pinned already; `None` once it has found them all.
+pub(super) fn until_checked<R>(
+    backup: &BackupRef,
+    volume: &str,
+    cx: &mut Context<'_>,
+) -> Result<Option<Step<R>>, Refused> {
+    let usual = terms(None, false);
+    let owner = owner(volume, cx);
+    let is_own = |task: &PinTask| task.backup == *backup && task.owner == owner && task.terms == Some(usual);
+    // The request may have asked for a pin before the volume had one, and that job looks for the objects too.
+    let has_asked = cx.state.backups().unclaimed().any(|pin| is_own(&pin.task))
+        || cx.state.backups().pending().any(|job| matches!(&job.task, Task::Pin(task) if is_own(task)));
+    // Otherwise it writes nothing, because the repository may refuse that by now.
+    let terms = PinTerms { no_pin: !has_asked && check_knows_no_pin(backup, cx).is_ok(), ..usual };
+    Ok(pinned_on(terms, Some(&backup.to_message()), volume, cx)?.break_value())
+}
+
 /// Like [`pinned`]. B4: a request only gets what was pinned on its own terms, so none does without a pin unasked.
 pub(super) fn pinned_on<R>(
     terms: PinTerms,
@@ -140,8 +157,7 @@ pub(super) fn pinned_on<R>(
         check_knows_no_pin(&backup, cx)?;
     }
     let terms = (cx.state.format() >= Format::V7).then_some(terms);
-    let cluster = cx.state.cluster_id().map(|id| id.to_string()).unwrap_or_default();
-    let owner = format!("volume {volume} of cluster {cluster}");
+    let owner = owner(volume, cx);
     let is_own = |task: &PinTask| task.backup == backup && task.owner == owner && task.terms == terms;
     let spent = &mut cx.duties.unclaimed_pins.spent;
     let found = backups.unclaimed().find(|pin| is_own(&pin.task) && !spent.contains(&pin.job));
@@ -158,6 +174,12 @@ pub(super) fn pinned_on<R>(
         )));
     };
     await_job(job, cx).map(Break)
+}
+
+/// How the pin for a request names its volume.
+fn owner(volume: &str, cx: &Context<'_>) -> String {
+    let cluster = cx.state.cluster_id().map(|id| id.to_string()).unwrap_or_default();
+    format!("volume {volume} of cluster {cluster}")
 }
 
 /// An older mover would try to write the pin all the same.

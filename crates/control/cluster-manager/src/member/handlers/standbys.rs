@@ -4,7 +4,7 @@
 use super::backups::{show, with_repository};
 use super::clones::{check_upgraded, has_gateway};
 use super::lookup::{changed_volume, until_unused};
-use super::restores::{self, await_job, check_awaited_job, pinned};
+use super::restores::{self, await_job, check_awaited_job, pinned, until_checked};
 use super::snapshots::check_memory;
 use super::volumes::candidates;
 use super::{Context, Next, Refused, Step, Trigger, Until};
@@ -89,23 +89,28 @@ fn plan_promotion(
         let volume = cx.state.volume_called(volume)?;
         let id = backup.as_ref().and_then(|backup| Head::from_message(backup.id.clone()?).ok());
         let id = Some(id.ok_or_else(|| Refused::invalid("the request names no backup"))?);
-        let mut target = PromoteTarget { volume: volume.id, backup: id, job: None, is_offline: *is_offline };
-        if volume.as_standby()?.shows().is_none_or(|point| point.backup.id != id) && !is_offline {
-            let step = match pinned(backup.as_ref(), &volume.name, cx)? {
+        let standby = volume.as_standby()?;
+        // B12: what it has completely, it does not fetch again.
+        let has_copy = cx.state.fallbacks(volume).iter().any(|point| point.backup.id == id);
+        let is_offline = *is_offline || (request.force && has_copy);
+        let mut target = PromoteTarget { volume: volume.id, backup: id, job: None, is_offline };
+        let step = if is_offline {
+            None
+        } else if standby.shows().is_some_and(|point| point.backup.id == id) {
+            until_round_is_checked(volume, request.force, cx)?
+        } else {
+            match pinned(backup.as_ref(), &volume.name, cx)? {
                 Continue(pin) => {
                     target.job = Some(pin.job);
                     until_grown(volume, pin.found.size_bytes, cx)?
                 }
                 Break(step) => Some(step),
-            };
-            match step {
-                // The pins of the others are begun meanwhile.
-                None | Some(Step::Wait(_)) => wait = wait.or(step),
-                Some(step) => return Ok(step),
             }
-        } else if !is_offline && (volume.fallback().is_some() || !request.force) {
-            // Without a fallback, what is left of its first backup may be all that there is.
-            check_round_can_end(volume, cx)?;
+        };
+        match step {
+            // The jobs of the others are begun meanwhile.
+            None | Some(Step::Wait(_)) => wait = wait.or(step),
+            Some(step) => return Ok(step),
         }
         targets.push(target);
     }
@@ -120,13 +125,27 @@ fn plan_promotion(
     Ok(step.unwrap_or(Step::propose(promote)))
 }
 
-/// A round begins without a look for its backup's objects, so only the copying finds out that some are lost.
-fn check_round_can_end(volume: &Volume, cx: &Context<'_>) -> Result<(), Refused> {
-    let Some(restore) = volume.restoring().filter(|_| cx.view().cannot_be_filled(volume)) else {
-        return Ok(());
+/// B12: a round begins without a look for its backup's objects. `None` once nothing speaks against promoting to it.
+fn until_round_is_checked<R>(
+    volume: &Volume,
+    force: bool,
+    cx: &mut Context<'_>,
+) -> Result<Option<Step<R>>, Refused> {
+    let Some(round) = volume.as_standby()?.round.as_ref().filter(|_| volume.filled_round().is_none()) else {
+        return Ok(None);
     };
-    let message = format!("{} is incomplete: standby {} cannot copy all of it", restore.backup, volume.name);
-    Err(Refused::precondition("backup_incomplete", message, "promote it to an earlier backup"))
+    // What is left of its first backup may be all that there is.
+    if force && volume.fallback().is_none() {
+        return Ok(None);
+    }
+    if volume.restoring().is_some_and(|restore| restore.id == round.restore)
+        && cx.view().cannot_be_filled(volume)
+    {
+        let message =
+            format!("{} is incomplete: standby {} cannot copy all of it", round.backup, volume.name);
+        return Err(Refused::precondition("backup_incomplete", message, "promote it to an earlier backup"));
+    }
+    until_checked(&round.backup, &volume.name, cx)
 }
 
 /// B8: has the notices of a planned promotion written, all at once; `None` if there are none left.
