@@ -46,6 +46,8 @@ pub(crate) struct MoverReport {
     /// What it has last seen in repositories.
     pub(crate) sightings: BTreeMap<Looked, v1::Sighting>,
     pub(crate) left: bool,
+    /// Whether another process has appeared in its place since.
+    pub(crate) is_displaced: bool,
 }
 
 impl MoverReport {
@@ -67,6 +69,13 @@ impl Live {
             // It was sent before the mover said that it is stopping.
             return true;
         }
+        if !self.movers.contains_key(&instance) {
+            // Its predecessor may have been killed, or its farewell lost. One that still runs will report again.
+            for known in self.movers.values_mut() {
+                known.is_displaced |=
+                    known.name == report.name && known.address == report.address && known.host == report.host;
+            }
+        }
         if self.movers.len() >= MOVERS_MAX && !self.movers.contains_key(&instance) {
             let gone = self.movers.iter().find(|(_, known)| !self.is_mover_online(known));
             let Some(gone) = gone.map(|(instance, _)| *instance) else { return false };
@@ -82,14 +91,19 @@ impl Live {
     }
 
     pub(crate) fn is_mover_online(&self, report: &MoverReport) -> bool {
-        !report.left && self.is_recent(report.at)
+        !report.left && !report.is_displaced && self.is_recent(report.at)
+    }
+
+    /// Whether a mover has missed a heartbeat, although it may still count as online.
+    pub(crate) fn is_mover_overdue(&self, report: &MoverReport) -> bool {
+        self.now().since(report.at) > self.interval() * 3 / 2
     }
 
     /// Whether a mover is online or missed. One that has left is not, nor one whose name a later process has.
     pub(crate) fn is_mover_shown(&self, report: &MoverReport) -> bool {
         let is_replaced =
             || self.movers.values().any(|later| later.name == report.name && later.at > report.at);
-        self.is_mover_online(report) || !(report.left || is_replaced())
+        self.is_mover_online(report) || !(report.left || report.is_displaced || is_replaced())
     }
 
     pub(crate) fn online_movers(&self) -> impl Iterator<Item = (InstanceId, &MoverReport)> {

@@ -163,7 +163,10 @@ impl View<'_> {
         };
         let mut open = BTreeMap::<RepositoryId, Vec<String>>::new();
         let mut trouble = "it is still being opened";
-        for (mover, _, reach) in self.reaches(name) {
+        let mut reaches = Vec::from_iter(self.reaches(name));
+        // Callers try them in this order, and lose seconds on one that hangs.
+        reaches.sort_by_key(|(mover, ..)| self.live.is_mover_overdue(mover));
+        for (mover, _, reach) in reaches {
             match reach {
                 Reach::Open(id) => open.entry(*id).or_default().push(mover.address.clone()),
                 Reach::Failed(why) => trouble = why.as_str(),

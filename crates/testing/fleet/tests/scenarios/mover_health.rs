@@ -87,3 +87,70 @@ fn a_slow_job_keeps_its_mover_even_if_it_reads_no_snapshot() {
     assert_eq!(site.job(job).attempt, attempt);
     assert_eq!(site.finish(&[0], job).stage, JobStage::Done);
 }
+
+#[test]
+fn a_restarted_mover_takes_the_place_of_one_whose_farewell_was_lost() {
+    let mut site = Site::new(5, 1, HOUR);
+    let job = site.back_up("db", "now");
+    site.until(&[0], true, |site| site.is_busy(0));
+    let mut successor = v1::MoverHeartbeatRequest {
+        instance: vec![9; 16],
+        attempts: Vec::new(),
+        ..site.movers[0].heartbeat()
+    };
+    site.fleet.call(successor.clone()).unwrap();
+    site.fleet.run(SECOND);
+    assert_eq!(site.job(job).attempt.unwrap().instance.0, [9; 16]);
+
+    // No job is accepted for a repository that only its predecessor had.
+    successor.instance = vec![8; 16];
+    successor.repositories[0].id = vec![7; 16];
+    site.fleet.call(successor.clone()).unwrap();
+    let job = site.back_up("db", "later");
+    assert_eq!(site.job(job).repository_id.0, [7; 16]);
+
+    let namesake =
+        v1::MoverHeartbeatRequest { instance: vec![6; 16], address: "other:1".into(), ..successor };
+    site.fleet.call(namesake).unwrap();
+    assert_eq!(Vec::from_iter(site.fleet.status(true).movers.iter().map(|one| one.online)), [true; 2]);
+}
+
+/// The leader cannot tell whether a mover is dead, hangs or is cut off.
+#[test]
+fn the_others_take_the_job_of_a_mover_that_falls_silent_at_any_step() {
+    // It has not heard of the job, is in the middle of it, or has done it without being able to say so.
+    for calls in [None, Some(6), Some(usize::MAX)] {
+        for has_election in [false, true] {
+            let mut site = Site::new(6, 3, HOUR);
+            idle(&mut site, &[0, 1, 2], 7 * SECOND);
+            let job = site.back_up("db@monday", "");
+            site.fleet.until(SECOND, |fleet| fleet.state().backups().job(job).unwrap().attempt.is_some());
+            let name = site.job(job).attempt.unwrap().mover;
+            let (silent, others): (Vec<usize>, Vec<usize>) =
+                (0..3).partition(|at| name == format!("mover-{at}"));
+            if let Some(calls) = calls {
+                site.report(silent[0]);
+                site.work(silent[0], calls, false);
+            }
+            if has_election {
+                next_leader(&mut site.fleet);
+            }
+            idle(&mut site, &others, if has_election { 8 * SECOND } else { 5 * SECOND });
+            assert!(others.iter().any(|other| site.is_busy(*other)), "{calls:?} {has_election}");
+            assert_eq!(site.finish(&others, job).stage, JobStage::Done);
+            site.work(silent[0], usize::MAX, false);
+            site.report(silent[0]);
+            assert_eq!(site.names(), ["monday"]);
+        }
+    }
+}
+
+#[test]
+fn a_mover_that_has_missed_a_heartbeat_is_asked_last() {
+    for (silent, other) in [(0, 1), (1, 0)] {
+        let mut site = Site::new(7, 2, HOUR);
+        idle(&mut site, &[other], 2 * SECOND);
+        let found = site.fleet.call(v1::FindRepositoryRequest::default()).unwrap();
+        assert_eq!(found.addresses, [other, silent].map(|index| format!("mover-{index}:1")));
+    }
+}

@@ -79,6 +79,7 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
             .filter_map(sighting)
             .collect(),
         left: request.leaving,
+        is_displaced: false,
     };
     for repository in &request.repositories {
         rules::check_member_name(&repository.name, "a repository")?;
