@@ -129,6 +129,8 @@ features! {
     LostBlocks = V8;
     /// The state records how far segments have durably come.
     Reached = V8;
+    /// The clones of a volume that does not change share one hidden snapshot.
+    CommonSources = V8;
 }
 
 impl State {

@@ -4,7 +4,7 @@
 pub mod terms;
 
 use crate::codec::{Codec, CodecError, codec};
-use crate::{Format, Labels, Refusal, Volume, rules};
+use crate::{Format, Labels, Refusal, Snapshot, Volume, rules};
 use quoin_api::v1;
 use quoin_types::SnapshotId;
 
@@ -242,9 +242,17 @@ impl Policy {
 }
 
 impl Volume {
-    /// A snapshot has become ready. If a steward took it for a policy, no other is needed until clients come.
-    pub(crate) fn note_unused(&mut self, snapshot: SnapshotId) {
-        let taken = self.snapshot(snapshot).filter(|known| !known.policy.is_empty());
+    /// Whether no client can have written since a snapshot. `idle_since` is what the present attachment has reported.
+    pub(crate) fn is_unwritten_since(&self, snapshot: &Snapshot, idle_since: Option<SnapshotId>) -> bool {
+        self.unused_since.is_some_and(|since| snapshot.epoch >= Some(since))
+            || idle_since.is_some_and(|since| snapshot.id >= since && snapshot.epoch == Some(self.epoch))
+    }
+
+    /// A snapshot has become ready. If a steward took it for a policy or a clone, no other is needed until clients come.
+    pub(crate) fn note_unused(&mut self, snapshot: SnapshotId, counts_clones: bool) {
+        let taken = self
+            .snapshot(snapshot)
+            .filter(|known| !known.policy.is_empty() || (counts_clones && known.for_clone.is_some()));
         let steward = self.attachment.as_ref().filter(|attachment| attachment.purpose.is_steward());
         if let (Some(taken), Some(steward)) = (taken, steward)
             && taken.epoch == Some(steward.epoch)

@@ -142,7 +142,7 @@ pub struct Volume {
     /// Whether the last attachment ended without confirming that every replica is complete, so that a steward has to
     /// check.
     pub dirty: bool,
-    /// A steward's epoch in which a policy took a snapshot, if nothing can have changed the volume's data since.
+    /// A steward's epoch with a snapshot for a policy or a clone, if nothing can have changed the volume's data since.
     pub unused_since: Option<Epoch>,
     /// Its last salvage that may have lost writes.
     pub salvaged: Option<Salvaged>,
@@ -399,7 +399,6 @@ impl Volume {
             snapshot.size_bytes = size_bytes.min(size_now).max(snapshot.size_bytes);
             snapshot.content = content;
         }
-        self.note_unused(id);
     }
 
     /// The snapshot with this name.

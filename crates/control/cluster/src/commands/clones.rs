@@ -3,9 +3,12 @@
 use super::{BeginSnapshot, CreateVolume, Outcome, RequestId, check_epoch};
 use crate::codec::{Codec, CodecError, amendment_codec, codec};
 use crate::snapshot_names::unused_name;
-use crate::{Content, Refusal, Rekeying, Snapshot, SnapshotState, Source, State, Volume, rules};
+use crate::{Content, Feature, Refusal, Rekeying, Snapshot, SnapshotState, Source, State, Volume, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::{Epoch, SnapshotId, VolumeId};
+
+/// How the names of the hidden snapshots for clones begin.
+const SNAPSHOT_PREFIX: &str = "clone";
 
 /// Creates a volume that inherits everything from a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,7 +37,8 @@ impl Codec<Option<v1::CreateVolumeCommand>> for CreateVolume {
 
 impl CloneVolume {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let (from, snapshot) = usable(state, self.from, self.snapshot)?;
+        let (from, snapshot) =
+            usable_or(state, self.from, self.snapshot, |hidden| state.is_common_source(hidden))?;
         check_clone(state, from, snapshot, self.create.size_bytes)?;
         let source = Source::new(from.id, snapshot);
         let key = self.create.settings.wrapped_key.clone().or_else(|| from.settings.wrapped_key.clone());
@@ -87,9 +91,21 @@ pub fn check_clone(
 
 /// A snapshot that may become a source: it is ready, not deleted, and has all that it inherits.
 pub fn usable(state: &State, volume: VolumeId, id: SnapshotId) -> Result<(&Volume, &Snapshot), Refusal> {
+    usable_or(state, volume, id, |_| false)
+}
+
+/// The same, or a hidden snapshot that is an exception.
+fn usable_or(
+    state: &State,
+    volume: VolumeId,
+    id: SnapshotId,
+    is_exception: impl Fn(&Snapshot) -> bool,
+) -> Result<(&Volume, &Snapshot), Refusal> {
     let found = state.living(volume)?;
     let volume = found.name.clone();
-    let Some(snapshot) = found.snapshot(id).filter(|one| !one.hidden || one.for_clone.is_some()) else {
+    let Some(snapshot) =
+        found.snapshot(id).filter(|one| !one.hidden || one.for_clone.is_some() || is_exception(one))
+    else {
         return Err(Refusal::SnapshotUnknown { volume, name: id.to_string() });
     };
     let name = snapshot.name.clone();
@@ -100,6 +116,32 @@ pub fn usable(state: &State, volume: VolumeId, id: SnapshotId) -> Result<(&Volum
         return Err(Refusal::SourceLost { volume, name });
     }
     Ok((found, snapshot))
+}
+
+impl State {
+    /// Whether a snapshot was taken for a clone that has been made, and may get further ones.
+    fn is_common_source(&self, snapshot: &Snapshot) -> bool {
+        self.supports(Feature::CommonSources)
+            && snapshot.hidden
+            && snapshot.for_clone.is_none()
+            && snapshot.name.starts_with(SNAPSHOT_PREFIX)
+    }
+
+    /// The snapshot of an earlier clone, if a new one would be the same (rule D3). `idle_since` is a snapshot of the
+    /// present attachment after which nothing was written.
+    pub fn common_source<'a>(
+        &self,
+        volume: &'a Volume,
+        idle_since: Option<SnapshotId>,
+    ) -> Option<&'a Snapshot> {
+        let last = volume.snapshots.iter().rfind(|one| self.is_common_source(one))?;
+        let is_same = volume.is_unwritten_since(last, idle_since)
+            // The managers that were lost before a recovery may have admitted clients.
+            && last.epoch >= Some(self.first_epoch())
+            && (last.size_bytes, last.content) == (volume.size_bytes, volume.content)
+            && last.source == volume.source_for_snapshot();
+        (is_same && self.is_complete(last) && volume.check_open_to_clients().is_ok()).then_some(last)
+    }
 }
 
 /// Begins the hidden snapshot through which a request clones a volume as it is now. A repeated request finds it by its
@@ -117,7 +159,7 @@ codec!(BeginCloneSnapshot <=> v1::BeginCloneSnapshotCommand { volume, request_id
 impl BeginCloneSnapshot {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let volume = state.living(self.volume)?;
-        let name = unused_name(&[volume], "clone");
+        let name = unused_name(&[volume], SNAPSHOT_PREFIX);
         let outcome = BeginSnapshot { volume: volume.name.clone(), name }.apply(state)?;
         if let Outcome::Snapshot(id) = outcome {
             state.change_snapshot(self.volume, id, |snapshot| {

@@ -151,11 +151,13 @@ impl CommitSnapshot {
                 let what = format!("taken without freezing its filesystem: {why}");
                 record(state, "snapshot_not_frozen", &subject, &name, &what);
             }
+            let counts_clones = state.supports(Feature::CommonSources);
             state.change_volume(volume, |volume| {
                 if let Some(snapshot) = volume.snapshot_mut(id) {
                     snapshot.freeze = freeze;
                 }
                 volume.commit_snapshot(id, size_bytes);
+                volume.note_unused(id, counts_clones);
             });
             if is_alone {
                 series::back_up_awaited(state, volume, id, &[]);

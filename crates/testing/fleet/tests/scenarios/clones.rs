@@ -274,3 +274,60 @@ fn a_clone_that_has_lost_its_source_takes_no_snapshots_and_those_that_it_has_are
     assert_eq!(Vec::from_iter(listed.iter().map(|one| one.incomplete)), [true, false]);
     assert_eq!(shown(&mut fleet, "test").snapshots, listed);
 }
+
+/// Clones `db` twice, and returns the snapshot that both clones must have.
+#[track_caller]
+fn common_source(fleet: &mut Fleet) -> u64 {
+    let [one, two] = [(); 2].map(|()| {
+        let name = format!("vm-{}", fleet.state().counters().volume);
+        let source = clone(fleet, &name, "db").unwrap().source.unwrap();
+        rest(fleet);
+        source.snapshot
+    });
+    assert_eq!(one, two);
+    one
+}
+
+#[test]
+fn clones_of_a_detached_volume_share_a_snapshot_until_it_may_have_changed() {
+    let mut fleet = with_monday(SMALL);
+    let changes: [fn(&mut Fleet); 4] = [
+        |fleet| {
+            let id = named(fleet, "db").id.0;
+            publications::publish(fleet, id, 1).unwrap();
+            fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
+            fleet.call(v1::FenceRequest { volume: reference(fleet, "db"), ..Default::default() }).unwrap();
+        },
+        |fleet| {
+            fleet.call(v1::ResizeVolumeRequest { name: "db".into(), size_bytes: 65 << 30 }).unwrap();
+        },
+        |fleet| {
+            fleet.call(v1::RollBackRequest { to: vec![at("db@monday")], ..Default::default() }).unwrap();
+        },
+        |fleet| fleet.managers.recover_from_first(),
+    ];
+    let mut sources = BTreeSet::from([common_source(&mut fleet)]);
+    // The first publication also hands the volume out, which alone would need a new snapshot.
+    for index in [0, 0, 1, 2, 3] {
+        changes[index](&mut fleet);
+        fleet.run(10 * SECOND);
+        rest(&mut fleet);
+        assert!(sources.insert(common_source(&mut fleet)), "change {index}");
+    }
+    delete(&mut fleet, "db");
+    everything(&fleet)
+        .iter()
+        .filter(|name| name.starts_with("vm-"))
+        .for_each(|name| delete(&mut fleet, name));
+    assert_eq!(everything(&fleet), [""; 0]);
+}
+
+#[test]
+fn clones_of_an_attached_volume_share_a_snapshot_only_on_a_report_that_is_newer_than_the_request() {
+    let mut fleet = with_monday(SMALL);
+    fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
+    fleet.gateways[0].is_idle = true;
+    let common = common_source(&mut fleet);
+    fleet.gateways[0].is_idle = false;
+    assert_ne!(clone(&mut fleet, "late", "db").unwrap().source.unwrap().snapshot, common);
+}

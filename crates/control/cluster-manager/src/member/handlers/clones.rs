@@ -1,7 +1,8 @@
 //! Requests to clone a volume or a snapshot, and to free a clone from its source.
 
 use super::lookup::{
-    change_closed, changed_volume, id_of, owner_of, referred_to, until_closed, visible_snapshot, volume_of,
+    change_closed, changed_volume, id_of, owner_of, referred_to, until_closed, until_recounted,
+    visible_snapshot, volume_of, waits_since,
 };
 use super::snapshots::check_memory;
 use super::volumes::{plan_creation, settings_of, until_created};
@@ -16,15 +17,18 @@ use quoin_cluster::{Feature, Node, Outcome, Refusal, Snapshot, SnapshotState, Vo
 use quoin_types::SnapshotId;
 
 /// A clone of a volume takes two commands: one for a hidden snapshot, and one for the clone. Only the second has the
-/// request's id.
+/// request's id. It needs no new snapshot if the volume has not changed since its last clone.
 pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let (Some(wanted), Some(from)) = (&request.volume, &request.from) else {
         return Err(Refused::invalid("the request names no volume, or no source"));
     };
     let placement = settings_of(wanted)?.placement;
     let explain = |refusal: Refusal, cx: &Context<'_>| excluded::explain(&cx.view(), refusal, &placement);
+    let is_of_volume = from.id == 0 && from.name.is_empty();
     match cx.trigger.clone() {
         Trigger::Arrived => return Ok(Step::Read),
+        // The snapshot has gone with the last of the other clones.
+        Trigger::Applied(Err(Refusal::SnapshotUnknown { .. })) if is_of_volume => return Ok(Step::Read),
         Trigger::Applied(Err(refusal)) => return Err(explain(refusal, cx)),
         Trigger::Applied(Ok(Outcome::Snapshot(_))) => cx.hurry = true,
         Trigger::Applied(Ok(outcome)) => return until_created(volume_of(outcome)?, cx),
@@ -32,7 +36,7 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
         Trigger::Current | Trigger::Recheck(_) => {}
     }
     check_upgraded(cx)?;
-    let (volume, snapshot) = if from.id == 0 && from.name.is_empty() {
+    let (volume, snapshot) = if is_of_volume {
         let volume = owner_of(cx.state, from)?;
         (volume, volume.snapshots.iter().find(|snapshot| snapshot.for_clone == Some(cx.request_id)))
     } else {
@@ -51,7 +55,15 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
     let Some(create) = plan_creation(&wanted, Some(volume), cx)? else {
         return Ok(Step::Wait(Until::Decidable));
     };
-    match snapshot {
+    if snapshot.is_none()
+        && cx.state.common_source(volume, idle_since(volume, cx)).is_some()
+        && let Some(wait) = until_recounted(volume, None, cx)
+    {
+        return Ok(wait);
+    }
+    // A client may have written between an earlier report and this request.
+    let is_fresh = cx.live.is_report_newer(volume, waits_since(cx)) == Some(true);
+    match snapshot.or_else(|| cx.state.common_source(volume, idle_since(volume, cx).filter(|_| is_fresh))) {
         Some(taking) if taking.hidden && taking.state == SnapshotState::Taking => {
             has_gateway(volume, cx)?;
             Ok(Step::Wait(Until::Taken(taking.id)))
@@ -79,6 +91,11 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
             Ok(Step::ProposeAlso(BeginCloneSnapshot { volume: volume.id, request_id: cx.request_id }.into()))
         }
     }
+}
+
+/// The snapshot that a volume still equals, by its gateway's last report. A client could have writes in its cache.
+fn idle_since(volume: &Volume, cx: &Context<'_>) -> Option<SnapshotId> {
+    cx.live.current_report(volume).filter(|report| report.clients == 0)?.unchanged_since
 }
 
 /// What a request leaves open is as in the source.

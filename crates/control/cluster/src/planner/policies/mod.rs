@@ -165,10 +165,7 @@ fn own<'a>(policy: &Policy, volume: &'a Volume) -> impl DoubleEndedIterator<Item
 }
 
 fn is_unused(policy: &Policy, volume: &Volume, idle_since: Option<SnapshotId>) -> bool {
-    newest(policy, volume).is_some_and(|snapshot| {
-        volume.unused_since.is_some_and(|since| snapshot.epoch >= Some(since))
-            || idle_since.is_some_and(|since| snapshot.id >= since && snapshot.epoch == Some(volume.epoch))
-    })
+    newest(policy, volume).is_some_and(|snapshot| volume.is_unwritten_since(snapshot, idle_since))
 }
 
 fn is_due(state: &State, policy: &Policy, volume: &Volume, created_unix_ms: u64, unix_ms: u64) -> bool {
