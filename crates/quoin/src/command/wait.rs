@@ -18,6 +18,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 const SHOW_PROGRESS_AFTER: Duration = Duration::from_secs(2);
 /// For how long a request is repeated that waits for a pin or a key. A mover says after a minute why it fails.
 const PENDING_MAX: Duration = Duration::from_secs(90);
+/// The same if a snapshot is in its way. `quoin snapshot create` waits as long.
+const SNAPSHOT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct NoWaitArgs {
@@ -82,7 +84,7 @@ pub(super) async fn wait_until<T>(
 }
 
 /// Repeats a request while the managers wait for a mover to pin a backup, or for a gateway to fetch a key. They
-/// continue where it has ended.
+/// continue where it has ended. It also outwaits a snapshot, which a policy may begin at any moment.
 pub(super) async fn while_pending<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
     let start = Instant::now();
     let is_pending =
@@ -90,6 +92,12 @@ pub(super) async fn while_pending<T>(request: impl AsyncFn() -> Result<T, Status
     loop {
         match request().await {
             Err(status) if is_pending(&status) && start.elapsed() < PENDING_MAX => {}
+            Err(status)
+                if Refusal::from(&status).code == "snapshot_in_progress"
+                    && start.elapsed() < SNAPSHOT_MAX =>
+            {
+                tokio::time::sleep(PAUSE_MIN).await;
+            }
             answer => return answer,
         }
     }

@@ -2,6 +2,7 @@
 
 use super::lookup;
 use crate::client::{Client, Cluster};
+use crate::command::wait::while_pending;
 use crate::failure::Failure;
 use crate::view::{Report, json};
 use clap::Args;
@@ -17,7 +18,7 @@ pub(crate) struct RenameArgs {
 
 pub(crate) async fn run(client: &Client, args: RenameArgs) -> Result<Report, Failure> {
     let volume = Some(lookup::get(client, &args.name).await?.reference());
-    let volume =
-        client.ask(Cluster::rename_volume, RenameVolumeRequest { volume, name: args.new_name }).await?;
+    let request = RenameVolumeRequest { volume, name: args.new_name };
+    let volume = while_pending(async || client.ask(Cluster::rename_volume, request.clone()).await).await?;
     Ok(Report::new(format!("renamed {} to {}\n", args.name, volume.name), json::Volume::from(&volume)))
 }

@@ -67,3 +67,29 @@ fn another_gateway_still_takes_the_volume_of_a_silent_one() {
     fleet.run(4 * SECOND);
     fleet.ask(&attach).unwrap();
 }
+
+#[test]
+fn a_steward_that_comes_at_the_same_moment_does_not_stop_a_deletion_by_id() {
+    let mut fleet = in_use();
+    let volume = lineage::named(&fleet, "volume-2");
+    let present = lineage::named(&fleet, "volume-1").attachment.unwrap();
+    let steward = quoin_cluster::commands::AssignSteward {
+        volume: volume.id,
+        gateway: present.gateway,
+        instance: present.instance,
+        expected_epoch: volume.epoch,
+        knows_sources: false,
+    };
+    let request = v1::DeleteVolumeRequest { name: volume.name, id: volume.id.0, ..Default::default() };
+    fleet.managers.request(request.into());
+    // The steward is proposed while the leader confirms that it leads, so the plan has not seen it.
+    let leader = fleet.managers.network.leader().unwrap();
+    fleet.managers.network.advance(leader);
+    fleet.managers.request(Request::Propose(steward.into()));
+    fleet.managers.network.advance(leader);
+    while let Some(machine) = fleet.managers.network.deliver_next() {
+        fleet.managers.network.advance(machine);
+    }
+    fleet.run(SECOND);
+    assert!(fleet.state().volume_named("volume-2").is_none());
+}

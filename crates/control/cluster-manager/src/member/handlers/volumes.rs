@@ -222,8 +222,10 @@ fn delete_with(
     if request.force {
         return cx.propose(command(None), deleted);
     }
-    // It is never planned again, because the name may belong to another volume by then.
-    if let Trigger::Applied(Err(refusal)) = &cx.trigger {
+    // Without an id, it is never planned again, because the name may belong to another volume by then.
+    if let Trigger::Applied(Err(refusal)) = &cx.trigger
+        && request.id == 0
+    {
         return Err(refusal.clone().into());
     }
     let plan = |cx: &mut Context<'_>| {
