@@ -5,10 +5,11 @@ use super::{Outcome, check_epoch, check_unpublished, usable};
 use crate::codec::{amendment_codec, codec};
 use crate::rules::ROLLBACK_VOLUMES_MAX;
 use crate::snapshot_names::{unused_name, utc};
-use crate::{Refusal, Rollback, Snapshot, Source, State, Volume};
+use crate::{Access, Refusal, Rollback, Snapshot, Source, State, Volume};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::limits::RESERVED_SNAPSHOTS;
 use quoin_types::{Epoch, SnapshotId, VolumeId};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// How the names of marks begin. The time of the request follows, in UTC.
@@ -43,10 +44,14 @@ pub fn why_not_undoable(state: &State, volume: &Volume) -> Option<&'static str> 
 }
 
 impl RollbackTarget {
-    fn check<'a>(&self, state: &'a State) -> Result<&'a Volume, Refusal> {
+    fn check<'a>(&self, state: &'a State, despite_clients: bool) -> Result<Cow<'a, Volume>, Refusal> {
         let (volume, snapshot) = usable(state, self.volume, self.snapshot)?;
+        let volume = match despite_clients {
+            true => Cow::Owned(Volume { access: Access::Guarded, attachment: None, ..volume.clone() }),
+            false => Cow::Borrowed(volume),
+        };
         volume.check_primary()?;
-        check_may_roll_back(state, volume, self.expected_epoch, self.accepts_loss)?;
+        check_may_roll_back(state, &volume, self.expected_epoch, self.accepts_loss)?;
         if snapshot.hidden {
             return Err(Refusal::SnapshotUnknown {
                 volume: volume.name.clone(),
@@ -112,18 +117,24 @@ impl BeginRollback {
         Err(Refusal::Invalid(message, "check the list of volumes"))
     }
 
-    /// Checks whether the command would be refused in this state, and returns its volumes.
-    pub fn check<'a>(&self, state: &'a State) -> Result<Vec<&'a Volume>, Refusal> {
+    /// Checks whether the command would be refused in this state, and returns its volumes. With `despite_clients`, they
+    /// are checked and returned as they will be once they are unpublished and detached.
+    pub fn check<'a>(
+        &self,
+        state: &'a State,
+        despite_clients: bool,
+    ) -> Result<Vec<Cow<'a, Volume>>, Refusal> {
         Self::check_count(self.targets.len())?;
         let different: BTreeSet<VolumeId> = self.targets.iter().map(|target| target.volume).collect();
         if different.len() != self.targets.len() {
             return Err(Refusal::Invalid("a volume is named twice".to_owned(), "check the list of volumes"));
         }
-        self.targets.iter().map(|target| target.check(state)).collect()
+        self.targets.iter().map(|target| target.check(state, despite_clients)).collect()
     }
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let mark_name = mark_name(state, &self.check(state)?);
+        let volumes = self.check(state, false)?;
+        let mark_name = mark_name(state, &Vec::from_iter(volumes.iter().map(Cow::as_ref)));
         let id = state.next_snapshot();
         for target in &self.targets {
             let rollback = Rollback { id, to: target.snapshot, mark_name: mark_name.clone() };

@@ -273,7 +273,7 @@ fn a_volume_that_takes_no_more_snapshots_can_be_backed_up_and_rolled_back() {
     let rollback = BeginRollback { targets: vec![target] };
     let closed = Some(Refusal::SnapshotReserveClosed("v".to_owned()));
     assert_eq!(apply(&mut state, &backup(0)).err(), closed);
-    assert_eq!(rollback.check(&state).err(), closed);
+    assert_eq!(rollback.check(&state, false).err(), closed);
 
     apply(&mut state, &OpenSnapshotReserve.into()).unwrap();
     let mut state = State::decode(&state.encode()).unwrap();
@@ -282,12 +282,12 @@ fn a_volume_that_takes_no_more_snapshots_can_be_backed_up_and_rolled_back() {
     assert_eq!(apply(&mut state, &group.into()).err(), full);
     assert_eq!(snapshot(&mut state, "backup-mine").err(), full);
     for id in 1025..=1040 {
-        rollback.check(&state).unwrap();
+        rollback.check(&state, false).unwrap();
         apply(&mut state, &backup(id)).unwrap();
         commit(&mut state, id, 1).unwrap();
     }
     assert_eq!(apply(&mut state, &backup(0)).err(), full);
-    assert_eq!(rollback.check(&state).err(), full);
+    assert_eq!(rollback.check(&state, false).err(), full);
 }
 
 #[test]

@@ -27,6 +27,9 @@ pub(crate) struct RollbackArgs {
     names: Names,
     #[command(flatten)]
     flags: RollbackFlags,
+    /// With --dry-run: check as if the volumes had no clients and were not published
+    #[arg(long, requires = "dry_run", conflicts_with_all = ["yes", "wait"])]
+    ignore_clients: bool,
     #[command(flatten)]
     wait: FillWait,
 }
@@ -51,7 +54,11 @@ pub(crate) struct RollbackFlags {
 pub(crate) async fn run(client: &Client, args: RollbackArgs) -> Result<Report, Failure> {
     let Names { volumes, name } = args.names;
     let named = |volume_name| SnapshotRef { volume_name, name: name.clone(), ..Default::default() };
-    let request = RollBackRequest { to: volumes.into_iter().map(named).collect(), ..Default::default() };
+    let request = RollBackRequest {
+        to: volumes.into_iter().map(named).collect(),
+        despite_clients: args.ignore_clients,
+        ..Default::default()
+    };
     roll_back(client, request, &name, &args.flags, args.wait).await
 }
 

@@ -316,3 +316,31 @@ fn a_rollback_that_a_salvage_cancels_fails_and_says_how_to_undo_that_of_the_othe
     let done = fleet.call(v1::RollBackRequest { wait_for: begun.id, ..to(&["db@monday"]) }).unwrap();
     assert!(done.done && done.volumes[0] == begun.volumes[0], "{done:?}");
 }
+
+#[test]
+fn a_plan_can_ignore_clients_but_not_the_space_that_all_volumes_need_together() {
+    let mut fleet = with_monday(Layout { capacity_bytes: 100 << 30, ..SMALL });
+    create(&mut fleet, "wal", 3, None).unwrap();
+    snapshot(&mut fleet, "wal", "monday").unwrap();
+    for name in ["db", "wal"] {
+        let id = named(&fleet, name).id.0;
+        publications::publish(&mut fleet, id, 1).unwrap();
+        fleet.ask(&fleet.gateways[0].attach(name)).unwrap();
+        fleet.set_copy_bytes(name, 7 << 30);
+    }
+    fleet.run(2 * SECOND);
+    let plan =
+        |snapshots: &[&str]| v1::RollBackRequest { plan_only: true, despite_clients: true, ..to(snapshots) };
+    for one in ["db@monday", "wal@monday"] {
+        assert!(!fleet.call(plan(&[one])).unwrap().done);
+        assert_eq!(
+            refusal(&mut fleet, v1::RollBackRequest { despite_clients: false, ..plan(&[one]) }),
+            "published"
+        );
+        assert_eq!(
+            fleet.call(v1::RollBackRequest { plan_only: false, ..plan(&[one]) }).unwrap_err().code,
+            "invalid"
+        );
+    }
+    assert_eq!(refusal(&mut fleet, plan(&["db@monday", "wal@monday"])), "no_room");
+}

@@ -18,6 +18,9 @@ use std::ops::ControlFlow;
 
 pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
     BeginRollback::check_count(request.to.len())?;
+    if request.despite_clients && (!request.plan_only || request.backup.is_some()) {
+        return Err(Refused::invalid("only the plan of a rollback to snapshots can ignore clients"));
+    }
     match cx.trigger {
         Trigger::Applied(Ok(Outcome::BackupJob(job))) => Ok(until_pinned(job, cx)),
         Trigger::Applied(Ok(outcome)) => until_done(snapshot_of(outcome)?, request, cx),
@@ -44,10 +47,10 @@ fn plan(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBac
         accepts_loss: accepts_loss(request, volume),
     });
     let command = BeginRollback { targets: targets.collect() };
-    command.check(cx.state)?;
+    let volumes = command.check(cx.state, request.despite_clients)?;
 
     let sizes = cx.live.copy_sizes();
-    let parts = found.iter().map(|&(volume, to)| {
+    let parts = volumes.iter().zip(found).map(|(volume, (_, to))| {
         let changed = |node| cx.live.changed_since(cx.state, node, volume.id, to.id);
         Part {
             volume,
