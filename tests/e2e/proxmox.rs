@@ -70,6 +70,7 @@ fn a_controller_manages_disks_snapshots_and_templates() {
         run(perl.env("QUOIN_GATEWAY_NAME", "gateway-1"), PATIENCE * 3).ok();
     };
     check("volumes.t");
+    check("guests.t");
     dev.signal("cluster-manager-1", Signal::STOP);
     check("no-managers.t");
 }

@@ -98,6 +98,29 @@ subtest 'only the owner takes a disk from other nodes' => sub {
     is listed(104), '', 'the owner';
 };
 
+subtest "a policy's snapshot disturbs nothing" => sub {
+    my ($disk, $count) = (create(108), 0);
+    my $policy = sub ($command) {
+        my ($volume) = $command =~ m{(?:rename|resize|rollback|delete|create)\ .*?(fast/[\w-]+)}x;
+
+        # A volume that is being rolled back takes none.
+        failure { quoin(qw(snapshot create --no-wait), "$volume\@p" . ++$count) } if $volume && $command !~ /no-wait/;
+        return;
+    };
+    my @calls = (
+        [volume_resize => $disk, 2 << 20], [create_base => $disk], [free_image => 'base-108-disk-0'],
+        [rename_volume => create(108), 109], [volume_snapshot => 'vm-109-disk-0', 'a'],
+        [volume_snapshot_rollback => 'vm-109-disk-0', 'a'],
+    );
+    is failure { with_commands { call(@$_) } $policy }, '', $_->[0] for @calls;
+};
+
+subtest 'warnings' => sub {
+    my $degraded = sub ($) { (0, '{}', "warning: a copy is missing\n") };
+    my $log = warned { with_commands { call(alloc_image => 110, 'raw', 'vm-110-disk-0', 4) } $degraded };
+    is $log, "quoin: warning: a copy is missing\n", "they are no failure, and go to the task's log";
+};
+
 subtest 'a misspelt name does not pass for a fence' => sub {
     like failure { quoin(qw(detach misspelt --unpublish --fence-others)) }, qr/does not exist/, 'fencing fails';
     my $identity = config->{identity};

@@ -12,7 +12,7 @@ use Test::More;
 
 our @EXPORT_OK = qw(
     call config create failure get killed_after opened path plugin publish published put quoin sh show snapshots
-    start_daemon warned
+    start_daemon warned with_commands
 );
 our %EXPORT_TAGS = (all => \@EXPORT_OK);
 
@@ -57,6 +57,15 @@ sub warned : prototype(&) ($code) {
     local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
     $code->();
     return $warnings;
+}
+
+# Runs code whose commands go to a function. That returns their wait status, output and errors, or nothing to run them.
+sub with_commands : prototype(&$) ($code, $function) {
+    local *{ qualify_to_ref('run', 'PVE::Storage::Custom::Quoin::Command') } = sub ($timeout_s, @command) {
+        my @result = $function->("@command");
+        return @result ? @result : run($timeout_s, @command);
+    };
+    return $code->();
 }
 
 # Makes a call in a process that is killed right after a command that begins with these words.

@@ -2,7 +2,7 @@ package PVE::Storage::Custom::QuoinPlugin;
 
 # Quoin as a storage of Proxmox VE: see docs/operations/proxmox.md.
 #
-# Each disk is a shared volume, and a kernel device on the nodes that use it. The plugin keeps no state, and leaves
+# Each disk is a shared volume, and a kernel device on the nodes that use it. The plugin stores nothing, and leaves
 # devices and fences to `quoin`. Proxmox sets the order of the methods' parameters, and adds new ones at the end.
 
 use v5.36;
@@ -10,9 +10,9 @@ use v5.36;
 use parent 'PVE::Storage::Plugin';
 
 use List::Util qw(all any first min sum0);
-use PVE::Cluster ();
 use PVE::INotify ();
 use PVE::Storage::Custom::Quoin::Command qw(checked number quoin run);
+use PVE::Storage::Custom::Quoin::Guests ();
 use PVE::Storage::Custom::Quoin::Stream qw(read_size receive_disk send_disk);
 use Time::Local qw(timegm_modern);
 
@@ -22,6 +22,7 @@ my $DEFAULT_IDENTITY = '/etc/quoin/proxmox.pem';
 my $TEMPLATE_SNAPSHOT = '__base__';
 my $HOLD_PREFIX = 'proxmox/';
 my $STREAM_FORMAT = 'raw+size';
+my $ROLLBACK_DISKS_MAX = 64;
 
 # While `status` waits, all other statistics of the node wait, too.
 my $STATUS_TIMEOUT_S = 2;
@@ -29,6 +30,9 @@ my $READ_TIMEOUT_S = 15;
 
 # Longer than the commands wait by themselves, because they can say what they were waiting for.
 my $CHANGE_TIMEOUT_S = 90;
+
+# Proxmox aborts what holds the storage's lock after 60 s, without a reason. The other commands there wait 30 s.
+my $DETACH_WAIT = '--wait=45s';
 
 my $WORD = qr/\w[\w.-]*/ax;
 my $PREFIX = qr{(?:$WORD/)+}x;
@@ -269,7 +273,7 @@ sub rename_volume ($class, $scfg, $storeid, $name, $vmid, $new_name = undef, @) 
 
 # The name changes last, so that a failure leaves the disk that Proxmox knows, and no template lacks its snapshot.
 sub _rename ($class, $scfg, $storeid, $name, $new_name) {
-    _vacate($scfg, $name);
+    _vacate($scfg, $storeid, $name);
     _vacate_snapshots($scfg, $name, _show($scfg, $name)->{snapshots}->@*);
     if (_is_template($new_name)) {
         # The guest may have run since an earlier attempt took this snapshot.
@@ -290,7 +294,7 @@ sub volume_resize ($class, $scfg, $storeid, $name, $bytes, $running = undef, $sn
 }
 
 sub free_image ($class, $storeid, $scfg, $name, @) {
-    _vacate($scfg, $name);
+    _vacate($scfg, $storeid, $name);
     my $volume = _show($scfg, $name, if_exists => 1) or return;
     _vacate_snapshots($scfg, $name, $volume->{snapshots}->@*);
     _ask($scfg, [qw(volume delete --yes), _volume($scfg, $name), '--id=' . number($volume->{id})], if_exists => 1);
@@ -306,9 +310,10 @@ sub activate_volume ($class, $storeid, $scfg, $name, $snapshot = undef, $cache =
     if ($snapshot = _snapshot_to_read($name, $snapshot)) {
         _hold($scfg, $name, $snapshot);
         push @flags, '--read-only';
-    } elsif (_owns_guest($name)) {
+    } elsif ((my $guests = _guests())->are_here("$storeid:$name")) {
         # Proxmox gives no hints for containers, but they never run on two nodes at once.
-        _detach_leftover($scfg, $name) if $hints->{'plugin-may-deactivate-volume'} || _is_of_container($name);
+        my $may_detach = $hints->{'plugin-may-deactivate-volume'} || $guests->are_containers("$storeid:$name");
+        _detach_leftover($scfg, $name) if $may_detach;
         push @flags, '--fence-others';
     }
     _ask($scfg, ['attach', _export($scfg, $name, $snapshot), @flags]);
@@ -331,16 +336,8 @@ sub unmap_volume ($class, @arguments) {
     return $class->deactivate_volume(@arguments);
 }
 
-# A process keeps its list of guests for as long as its task runs, and a node without quorum has an old list anyway.
-sub _owns_guest ($name) {
-    return 0 if !PVE::Cluster::check_cfs_quorum(1);
-    PVE::Cluster::cfs_update(1);
-    my $guest = PVE::Cluster::get_vmlist()->{ids}{ _guest($name) };
-    return $guest && $guest->{node} eq PVE::INotify::nodename() && PVE::Cluster::check_cfs_quorum(1);
-}
-
-sub _is_of_container ($name) {
-    return PVE::Cluster::get_vmlist()->{ids}{ _guest($name) }{type} eq 'lxc';
+sub _guests () {
+    return PVE::Storage::Custom::Quoin::Guests->load;
 }
 
 # Proxmox leaves disks attached after some tasks, even if the guest then moves away. When the guest starts here again,
@@ -355,8 +352,8 @@ sub _detach_leftover ($scfg, $name) {
 }
 
 # Ends this node's publication, and on the guest's owner all others. Dies if the local disk is in use.
-sub _vacate ($scfg, $name) {
-    my @flags = ('--unpublish', _owns_guest($name) ? '--fence-others' : ());
+sub _vacate ($scfg, $storeid, $name) {
+    my @flags = ('--unpublish', $DETACH_WAIT, _guests()->are_here("$storeid:$name") ? '--fence-others' : ());
     return _ask($scfg, ['detach', _volume($scfg, $name), @flags], if_exists => 1);
 }
 
@@ -423,26 +420,69 @@ sub volume_snapshot_delete ($class, $scfg, $storeid, $name, $snapshot, @) {
     return;
 }
 
-# Proxmox asks this about all disks before it stops the guest and changes any.
+sub _snapshot ($volume, $snapshot) {
+    return first { $_->{name} eq $snapshot } $volume->{snapshots}->@*;
+}
+
+# Rollbacks
+
+# Proxmox asks about each disk, stops and locks the guest, and then asks about and rolls back one disk after the other.
+# A failure in between would leave disks of two moments, so the first call rolls back all of them in one command. These
+# are the disks for which this task's call is still to come, and the snapshots that undo the rollback.
+my %is_rolled_back;
+my @undo_snapshots;
+
 sub volume_rollback_is_possible ($class, $scfg, $storeid, $name, $snapshot, @) {
+    my $guests = _guests();
+    my (undef, @disks) = _rollback($guests, $scfg, $storeid, $name, $snapshot);
+    return 1 if $is_rolled_back{ _export($scfg, $name, $snapshot) };
     my $found = _snapshot(_show($scfg, $name), $snapshot);
     die "$name has no complete snapshot '$snapshot'\n" if !$found || $found->{state} ne 'ready';
+
+    # The guest may still run, but only an owner will end all publications.
+    my $is_owner = all { $guests->are_here("$_->{storeid}:$_->{name}") } @disks;
+    my @check = (qw(volume rollback --dry-run), $is_owner ? '--ignore-clients' : (), map { $_->{export} } @disks);
+    return 1 if eval { _ask($scfg, \@check) };
+    chomp(my $failure = $@);
+
+    # Managers of version 0.4.0 ignore the flag.
+    die "$failure\n" if !$is_owner || $failure !~ /is published to|is still being unpublished/;
+    warn "Quoin's managers are too old to check the rollback of $name while it is in use\n";
     return 1;
 }
 
 sub volume_snapshot_rollback ($class, $scfg, $storeid, $name, $snapshot, @) {
-    _vacate($scfg, $name);
-    my $result = _ask($scfg, [qw(volume rollback --yes --allow-data-loss), _export($scfg, $name, $snapshot)]);
+    my $export = _export($scfg, $name, $snapshot);
+    my ($is_locked, @disks) = _rollback(_guests(), $scfg, $storeid, $name, $snapshot);
+    if (!$is_rolled_back{$export}) {
+        @disks = grep { $is_locked || $_->{export} eq $export } @disks;
+        _vacate($_->@{qw(scfg storeid name)}) for @disks;
+        my $result = _ask($scfg, [qw(volume rollback --yes --allow-data-loss), map { $_->{export} } @disks]);
+        %is_rolled_back = map { $_->{export} => 1 } @disks;
+        @undo_snapshots = map { "$_->{volume}\@$_->{undo_snapshot}" } grep { $_->{undo_snapshot} } $result->{volumes}->@*;
+    }
+    delete $is_rolled_back{$export};
+    return if %is_rolled_back;
 
-    # Proxmox would never show this snapshot. Failing now would keep the guest's other disks from being rolled back.
-    my $undo = $result->{volumes}[0]{undo_snapshot} or return;
-    eval { _ask($scfg, [qw(snapshot delete), _export($scfg, $name, $undo)]) }
-        or warn "$name is rolled back, but its snapshot '$undo' is left behind: $@\n";
+    # Proxmox would never show these snapshots. Failing now would leave the guest locked.
+    for my $undo (splice @undo_snapshots) {
+        eval { _ask($scfg, [qw(snapshot delete), $undo]) } or warn "the snapshot $undo is left behind: $@\n";
+    }
     return;
 }
 
-sub _snapshot ($volume, $snapshot) {
-    return first { $_->{name} eq $snapshot } $volume->{snapshots}->@*;
+# Whether the guest is locked for a rollback, and its disks on all of Quoin's storages.
+sub _rollback ($guests, $scfg, $storeid, $name, $snapshot) {
+    my ($is_locked, @volids) = $guests->rollback("$storeid:$name", $snapshot);
+    %is_rolled_back = () if !$is_locked;
+    my @disks;
+    for my $volid (@volids > $ROLLBACK_DISKS_MAX ? "$storeid:$name" : @volids) {
+        my ($id, $disk) = $volid =~ /\A($WORD):(.+)\z/x or next;
+        my $config = $id eq $storeid ? $scfg : PVE::Storage::config()->{ids}{$id};
+        next if $id ne $storeid && (!$config || $config->{type} ne type());
+        push @disks, { scfg => $config, storeid => $id, name => $disk, export => _export($config, $disk, $snapshot) };
+    }
+    return ($is_locked, @disks);
 }
 
 # Streams to and from other clusters
@@ -510,7 +550,7 @@ sub _show ($scfg, $name, %options) {
 }
 
 sub _detach ($scfg, $export) {
-    return _ask($scfg, ['detach', $export, qw(--if-attached --wait=60s)]);
+    return _ask($scfg, ['detach', $export, '--if-attached', $DETACH_WAIT]);
 }
 
 # This node's device for an image, if it has one.

@@ -30,6 +30,9 @@ sub number ($value) {
 # Runs `quoin` and returns its JSON, which is tainted. With `if_exists`, "not found" returns nothing instead of dying.
 sub quoin ($arguments, %options) {
     my ($status, $output, $errors) = run($options{timeout_s}, 'quoin', @$arguments, '--output=json');
+
+    # These go to the log of Proxmox's task.
+    warn "quoin: $_\n" for $errors =~ /^(warning:.*)$/gmx;
     return $JSON->decode($output) if $status == 0;
 
     my ($line) = $errors =~ /^(\{"error".*)$/mx or die "quoin @$arguments failed (wait status $status): $errors\n";
