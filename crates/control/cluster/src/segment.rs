@@ -216,6 +216,11 @@ impl Segment {
         self.set_reason(&voters, Reason::Degraded);
     }
 
+    /// Whether its voters' reasons ask the managers to add any copies that it lacks.
+    pub(crate) fn is_to_be_completed(&self) -> bool {
+        self.voters().any(|voter| matches!(voter.reason, Reason::Found | Reason::Salvaged | Reason::Degraded))
+    }
+
     /// Aborts the change if its learners are still being filled. Those that are `kept` become outdated copies.
     pub(crate) fn abort(&mut self, kept: &BTreeSet<ReplicaId>) {
         if let Some(change) = self.change.take_if(|change| change.stage == ChangeStage::Filling) {

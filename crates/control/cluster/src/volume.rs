@@ -7,7 +7,7 @@ use crate::group::Group;
 use crate::lineage::{Retained, Rollback, Source};
 use crate::reservations::Reservations;
 use crate::restores::Restore;
-use crate::segment::{Reason, Replica, ReplicaState, Segment};
+use crate::segment::{Replica, ReplicaState, Segment};
 use crate::settings::VolumeSettings;
 use crate::standbys::{Demotion, Standby};
 use quoin_api::v1::{Ancestor, Comparison, Freeze, Reached};
@@ -233,12 +233,7 @@ impl Volume {
         let is_ready = self.stage() == VolumeStage::Ready;
         self.segments_at().filter(move |(_, segment)| {
             let voters = segment.voters().count();
-            let was_found = || {
-                segment
-                    .voters()
-                    .any(|voter| matches!(voter.reason, Reason::Found | Reason::Salvaged | Reason::Degraded))
-                    || segment.outdated().next().is_some()
-            };
+            let was_found = || segment.is_to_be_completed() || segment.outdated().next().is_some();
             is_ready
                 && segment.change.is_none()
                 && voters < self.settings.replicas as usize

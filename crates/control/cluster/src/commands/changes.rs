@@ -259,14 +259,14 @@ impl FinishChange {
         state.change_volume(id, |volume| {
             for at in segments {
                 let segment = &mut volume.segments[at.index as usize];
-                let was_degraded =
-                    keeps_mark && segment.voters().any(|voter| voter.reason == Reason::Degraded);
+                let was_marked = keeps_mark && segment.is_to_be_completed();
                 if let Some(mut change) = segment.change.take() {
                     change.remove.retain(|id| !kept.contains(id));
                     segment.drop_replicas(&change.remove);
                     segment.set_reason(&kept, Reason::GivenUp);
                     // Otherwise repair would forget the missing copies once all the first ones have been replaced.
-                    if was_degraded && segment.voters().count() < volume.settings.replicas as usize {
+                    let lacks_copies = segment.voters().count() < volume.settings.replicas as usize;
+                    if was_marked && lacks_copies && !segment.is_to_be_completed() {
                         segment.mark_degraded();
                     }
                 }

@@ -1,5 +1,5 @@
-//! Grows a standby to the size of a backup, even while storage nodes are away. Unlike an operator's resize, that cannot
-//! wait for them: the other site has grown the volume, and may be lost by now.
+//! Grows a standby to the size of a backup, even if the cluster has too few storage nodes. An operator's resize is
+//! refused then, but this cannot be: the other site has grown the volume, and may be lost by now.
 
 use super::replicas::finish_growing;
 use super::{Candidate, Command, Outcome, ResizeVolume};

@@ -223,3 +223,15 @@ fn copies_return_to_a_zone_that_was_away() {
     fleet.run(MINUTE);
     assert_eq!(copies_begun(&fleet), begun);
 }
+
+#[test]
+fn a_copy_that_waits_for_its_machine_does_not_hold_up_a_drain() {
+    let mut fleet = with_two_disks_each();
+    switch_off(&mut fleet, 3);
+    create(&mut fleet, "db", 3, None).unwrap();
+    assert!(copies_on(&fleet, 1) > 0);
+    set_mode(&mut fleet, 1, v1::NodeMode::Draining);
+    fleet.until(MINUTE, |fleet| copies_on(fleet, 1) == 0);
+    fleet.bring_back(3, Outage::Dead);
+    fleet.until(MINUTE, |fleet| shapes(fleet, "db") == [(3, 3)]);
+}

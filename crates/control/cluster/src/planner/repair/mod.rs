@@ -252,6 +252,7 @@ fn needs<'a>(
     shrunk
         .filter(|id| !outdated::are_awaited(state, situation, *id))
         .take(CONSIDERED)
+        .filter(|id| can_be_completed(state, situation, places, *id))
         .for_each(|id| need(&mut needs, id, Why::Shrunk, None));
     need_all(state, situation, &mut needs, &lost, Why::Lost);
     if situation.grace.is_zero() {
@@ -264,6 +265,20 @@ fn needs<'a>(
     let drained: Vec<&Node> = state.nodes().values().filter(is_drained).collect();
     need_all(state, situation, &mut needs, &drained, Why::Drained);
     needs
+}
+
+/// Whether there is a place for a copy that a segment lacks. While there is none, its other copies may be replaced.
+fn can_be_completed(
+    state: &State,
+    situation: &Situation<'_>,
+    places: &mut Places<'_>,
+    id: SegmentId,
+) -> bool {
+    let volume = &state.volumes()[&id.volume];
+    let segment = &volume.segments[id.index as usize];
+    let bytes = Size::of_new(&situation.sizes, volume, id.index, segment).least();
+    places.exist(volume, &Beside::staying(state, segment), bytes)
+        || !outdated::failed(situation, id, segment).is_empty()
 }
 
 /// Lists the copies on these nodes, or an equal share of each if they are too many.
@@ -381,9 +396,7 @@ impl Plan {
             }
             let has_work = why == Why::Shrunk || !leaving.is_empty();
             let size = Size::of_new(&situation.sizes, volume, at.index, segment);
-            if why == Why::Shrunk && places.exist(volume, &Beside::staying(state, segment), size.least()) {
-                self.completing.insert(volume.id);
-            }
+            self.completing.extend((why == Why::Shrunk).then_some(volume.id));
             if !has_work || situation.resting.contains(&id) {
                 continue;
             }
