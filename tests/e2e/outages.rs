@@ -1,7 +1,11 @@
 //! Everyday commands while a machine is down.
 
 use crate::PATIENCE;
-use quoin_e2e::{Cluster, Dev, until};
+use crate::csi_controller::block;
+use quoin_csi::v1::GetCapacityRequest;
+use quoin_e2e::csi::{Controller, call};
+use quoin_e2e::roles::free_address;
+use quoin_e2e::{Cluster, Dev, Roles, until};
 
 #[test]
 fn volumes_are_made_with_a_warning_and_are_completed_before_the_next_machine_stops() {
@@ -38,4 +42,42 @@ fn volumes_are_made_with_a_warning_and_are_completed_before_the_next_machine_sto
         );
         nbd.write_fua(offset, &[3; 4096]).unwrap();
     }
+}
+
+#[test]
+fn kubernetes_finds_room_and_gets_its_volumes() {
+    let mut roles = Roles::start();
+    roles.start_gateway("gateway-a");
+    let plugin = Controller::start(&roles, &[]);
+    roles.kill("node-3");
+    // The managers have not noticed yet.
+    let first = plugin.create("pvc-1", 64 << 20, &block()).unwrap();
+    roles.until_missed("node-3");
+    assert!(
+        call(plugin.client().get_capacity(GetCapacityRequest::default())).unwrap().available_capacity > 0
+    );
+    let snapshot = plugin.snapshot(&first, "monday").unwrap();
+    let second = plugin.create_from("pvc-2", 64 << 20, &block(), &snapshot).unwrap();
+    plugin.publish(&second.volume_id, "gateway-a", &block()).unwrap();
+}
+
+#[test]
+fn spreading_by_hand_finishes_what_the_managers_have_begun() {
+    let mut roles = Roles::start();
+    roles.start_gateway("gateway-a");
+    for disk in ["disk-a", "disk-b"] {
+        let config = format!("name = \"{disk}\"\nmachine = \"node-1\"\nlisten = \"{}\"", free_address());
+        roles.start_process("storage-node", disk, &config);
+    }
+    roles.until_ready();
+    let others = |command| ["node-2", "node-3"].map(|node| roles.quoin(&["node", command, node]).ok());
+    others("cordon");
+    roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
+    others("uncordon");
+    until("the managers to move a copy", PATIENCE, || match roles.json(&["events"]).to_string() {
+        events if events.contains("spread_begun") => Ok(()),
+        events => Err(events),
+    });
+    roles.quoin(&["volume", "spread", "db"]).ok();
+    assert!(roles.quoin(&["volume", "spread"]).ok().stdout.contains("no volume has several copies"));
 }

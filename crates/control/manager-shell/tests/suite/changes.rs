@@ -257,7 +257,7 @@ async fn a_volume_continues_with_one_of_two_copies_and_reports_the_other() {
     let lost = nodes.remove(0).id;
     eventually("it continues with one", async || {
         let volume = get(&managers, "vol1").await.ok()?;
-        let mut report = all_well(&volume);
+        let mut report = v1::AttachmentReport { clients: 1, ..all_well(&volume) };
         for (replica, told) in volume.segments[0].replicas.iter().zip(&mut report.replicas) {
             told.whole = replica.node != lost;
             if replica.node == lost {
@@ -318,6 +318,9 @@ async fn copies_that_share_a_machine_are_reported_and_moved_apart() {
 
     nodes.push(FakeNode::start(&managers, 4).await);
     nodes.push(FakeNode::start(&managers, 5).await);
+    spread().await.unwrap();
+    // The managers may have begun with one of the two copies.
+    without_changes(&managers).await;
     spread().await.unwrap();
     let volume = without_changes(&managers).await;
     let on_first = placement(&volume)[0].iter().filter(|node| **node <= 3).count();

@@ -7,7 +7,7 @@ use crate::command::wait::NoWaitArgs;
 use crate::failure::Failure;
 use crate::view::{Report, json};
 use clap::Args;
-use quoin_api::v1::{ReplicaState, SpreadReplicasRequest, Volume};
+use quoin_api::v1::{ReplicaReason, ReplicaState, SpreadReplicasRequest, Volume};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
@@ -33,11 +33,20 @@ pub(crate) async fn run(client: &Client, args: SpreadArgs) -> Result<Report, Fai
     let deadline = args.wait.deadline();
     // One after the other, because each one keeps the storage nodes busy.
     for name in &names {
-        let request = SpreadReplicasRequest { volume: name.clone() };
-        let started = lookup::ask_about(client, name, Cluster::spread_replicas, request).await?;
-        let is_apart = started.segments.iter().all(|segment| segment.change.is_none());
-        let volume =
-            if args.wait.no_wait { started } else { change::finish(client, started, deadline).await? };
+        let mut is_apart = true;
+        let volume = loop {
+            let request = SpreadReplicasRequest { volume: name.clone() };
+            let started = lookup::ask_about(client, name, Cluster::spread_replicas, request).await?;
+            is_apart &= started.segments.iter().all(|segment| segment.change.is_none());
+            if args.wait.no_wait {
+                break started;
+            }
+            let has_skipped = is_spreading_by_itself(&started);
+            let volume = change::finish(client, started, deadline).await?;
+            if !has_skipped || !is_crowded(&volume, &machines) {
+                break volume;
+            }
+        };
         if !args.wait.no_wait && is_crowded(&volume, &machines) {
             return Err(Failure::failed(format!("some copies of {name} still share a machine"))
                 .hint("run this again when more machines have room for them"));
@@ -54,6 +63,14 @@ pub(crate) async fn run(client: &Client, args: SpreadArgs) -> Result<Report, Fai
         text.push_str("no volume has several copies on one machine\n");
     }
     Ok(Report::new(text, serde_json::json!({ "volumes": volumes })))
+}
+
+/// Whether the managers are moving a copy away from another one. They move one at a time, and a request skips its segment.
+fn is_spreading_by_itself(volume: &Volume) -> bool {
+    volume.segments.iter().any(|segment| {
+        let is_new = |id| segment.change.as_ref().is_some_and(|change| change.add.contains(id));
+        segment.replicas.iter().any(|copy| copy.reason() == ReplicaReason::Spread && is_new(&copy.id))
+    })
 }
 
 /// Whether several copies of one segment are on one machine.
