@@ -81,12 +81,14 @@ fn a_volume_is_created_and_grows_although_the_node_of_its_new_copies_never_retur
     fleet.nodes[0].kill();
     let grow = v1::ResizeVolumeRequest { name: "volume-1".to_owned(), size_bytes: 128 << 30 };
     fleet.managers.request(Request::ResizeVolume(grow));
-    let _ = create(&mut fleet, "new", 3, None);
+    let new = v1::CreateVolumeRequest { name: "new".to_owned(), size_bytes: 64 << 30, ..Default::default() };
+    fleet.managers.request(new.into());
+    fleet.run(SECOND);
     let waiting = |fleet: &Fleet| fleet.state().outlines().filter(|(_, outline)| outline.is_creating).count();
     assert_eq!(waiting(&fleet), 2);
-    fleet.until(3 * MINUTE, |fleet| waiting(fleet) == 0 && is_at_rest(fleet));
+    fleet.until(10 * SECOND, |fleet| waiting(fleet) == 0);
     assert_eq!(fleet.state().volume_named("volume-1").unwrap().size_bytes, 128 << 30);
-    assert_eq!(copies_on(&fleet, 1), 0);
+    fleet.until(3 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
 }
 
 #[test]

@@ -136,11 +136,12 @@ fn a_node_with_a_wrong_address_gets_neither_new_volumes_nor_repairs() {
         copies_on(fleet, 1) == 0 && is_at_rest(fleet)
     });
     assert_says(&fleet, "check its `advertise` setting");
-    let refused = create(&mut fleet, "five", 5, None).unwrap_err();
+    let refused = create(&mut fleet, "seven", 7, None).unwrap_err();
     assert!(refused.message.contains("node-6 is faulty"), "{refused:?}");
-    fleet.nodes[5].defect = None;
-    fleet.run(5 * SECOND);
     create(&mut fleet, "five", 5, None).unwrap();
+    assert!(!is_anything_on(&fleet, 6));
+    fleet.nodes[5].defect = None;
+    fleet.until(5 * MINUTE, |fleet| outages::shapes(fleet, "five") == [(5, 5)]);
 }
 
 #[test]

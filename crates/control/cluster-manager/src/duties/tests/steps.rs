@@ -296,7 +296,7 @@ fn a_snapshot_is_kept_when_its_gateway_says_that_it_is_durable() {
 fn a_volume_continues_with_one_of_two_copies_if_that_is_whole() {
     let mut leader = Leader::of(2, Some(1));
     leader.attach("gw", 1, 100);
-    let mut report = leader.good_report(&[2]);
+    let mut report = v1::AttachmentReport { clients: 1, ..leader.good_report(&[2]) };
     let of_node_1 = leader.volume().segments[0].replicas.iter().find(|replica| replica.node.0 == 1);
     let id = of_node_1.unwrap().id.0;
     report.replicas.iter_mut().for_each(|told| told.whole = told.replica == id);
@@ -307,6 +307,8 @@ fn a_volume_continues_with_one_of_two_copies_if_that_is_whole() {
     before.replicas.iter_mut().for_each(|told| told.health = v1::ReplicaHealth::InSync.into());
     leader.hear("gw", 1, 101, Some(before));
     assert_eq!(leader.look(101), [], "reported before the gateway lost the other copy");
+    leader.hear("gw", 1, 101, Some(v1::AttachmentReport { clients: 0, ..report.clone() }));
+    assert_eq!(leader.look(101), [], "nobody needs the volume");
     leader.hear("gw", 1, 101, Some(report.clone()));
     // In segment 1, no copy is known to be whole.
     let steps = leader.look(101);
