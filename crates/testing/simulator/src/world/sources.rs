@@ -211,7 +211,7 @@ impl World {
         let is_wanted = |volume: &Volume| {
             self.volumes.is_empty()
                 || self.volumes.contains_key(&volume.id)
-                || requested.iter().any(|setup| setup.name == volume.name)
+                || requested.iter().chain(&self.awaited_volumes).any(|setup| setup.name == volume.name)
         };
         let strays = self.managers.volumes().filter(|volume| seen.insert(volume.id) && !is_wanted(volume));
         for id in strays.map(|volume| volume.id).collect::<Vec<_>>() {
