@@ -276,6 +276,15 @@ pub(crate) fn registration(
     }
 }
 
+/// Runs `work` on a thread of its own, because the compiler does not consider futures of `Managers` to be `Send`.
+fn run_until(stopped: &CancellationToken, work: impl AsyncFnOnce() + Send + 'static) {
+    let stopped = stopped.clone();
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(stopped.run_until_cancelled(work()));
+    });
+}
+
 /// A storage node without a disk. It registers, and reports everything as created or dropped as soon as it is told to
 /// do it.
 pub(crate) struct FakeNode {
@@ -318,18 +327,9 @@ impl FakeNode {
         let id = register(managers, &request).await.unwrap().node;
         let (watching, beating) = (managers.clone(), managers.clone());
         let stopped = CancellationToken::new();
-        let until = stopped.clone();
-        // It needs its own thread: the compiler does not consider futures of `Managers` to be `Send`.
-        std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async {
-                tokio::select! {
-                    () = keep_replicas(watching, id, number) => {}
-                    () = keep_beating(beating, id, number, start_count) => {}
-                    () = until.cancelled() => {}
-                }
-            });
-        });
+        // A long list of replicas must not hold up the heartbeats.
+        run_until(&stopped, async move || keep_replicas(watching, id, number).await);
+        run_until(&stopped, async move || keep_beating(beating, id, number, start_count).await);
         Self { id, number, start_count, stopped }
     }
 
@@ -372,7 +372,7 @@ async fn keep_beating(managers: Managers, node: u64, number: u8, start_count: u6
 async fn keep_replicas(managers: Managers, node: u64, number: u8) {
     let disk = vec![number; 16];
     loop {
-        let request = v1::WatchReplicasRequest { node, disk: disk.clone(), differences: false };
+        let request = v1::WatchReplicasRequest { node, disk: disk.clone(), differences: true };
         let opened = managers
             .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
             .await;
@@ -419,16 +419,7 @@ impl Drop for FakeGateway {
 impl FakeGateway {
     pub(crate) fn start(managers: &Managers, name: &str) -> Self {
         let (managers, name, stopped) = (managers.clone(), name.to_owned(), CancellationToken::new());
-        let until = stopped.clone();
-        std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async {
-                tokio::select! {
-                    () = keep_reporting(managers, name) => {}
-                    () = until.cancelled() => {}
-                }
-            });
-        });
+        run_until(&stopped, async move || keep_reporting(managers, name).await);
         Self { stopped }
     }
 }
