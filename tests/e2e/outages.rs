@@ -52,7 +52,10 @@ fn kubernetes_finds_room_and_gets_its_volumes() {
     roles.kill("node-3");
     // The managers have not noticed yet.
     let first = plugin.create("pvc-1", 64 << 20, &block()).unwrap();
-    roles.until_missed("node-3");
+    until("node-3 to be missed", PATIENCE, || match roles.json(&["node", "show", "node-3"]) {
+        node if node["health"] == "unreachable" => Ok(()),
+        node => Err(node.to_string()),
+    });
     assert!(
         call(plugin.client().get_capacity(GetCapacityRequest::default())).unwrap().available_capacity > 0
     );

@@ -51,11 +51,18 @@ fn requests_cross_from_one_segment_to_the_next() {
 #[test]
 fn a_resize_succeeds_only_when_the_volume_has_grown() {
     let dev = Dev::start(&["--size", "64MiB"]);
+    let majority = ["storage-node-2", "storage-node-3"];
     // For three heartbeats, the managers still place copies there.
-    dev.signal("storage-node-3", rustix::process::Signal::STOP);
+    for node in majority {
+        dev.signal(node, rustix::process::Signal::STOP);
+    }
     let refused = dev.quoin(&["volume", "resize", "vol1", "--size", "20GiB", "--wait", "1s"]);
-    assert!(refused.code != Some(0) && refused.stderr.contains("node-3"), "{refused:?}");
-    dev.signal("storage-node-3", rustix::process::Signal::CONT);
+    // The segment may begin without either of them, and then waits for the other.
+    let names_one = ["node-2", "node-3"].iter().any(|node| refused.stderr.contains(node));
+    assert!(refused.code != Some(0) && names_one, "{refused:?}");
+    for node in majority {
+        dev.signal(node, rustix::process::Signal::CONT);
+    }
     dev.until_healthy();
     assert_eq!(dev.json(&["volume", "resize", "vol1", "--size", "20GiB"])["size_bytes"], 20_u64 << 30);
 }
