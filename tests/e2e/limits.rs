@@ -108,7 +108,7 @@ fn strangers_get_no_memory_and_keep_nobody_out() {
     // The node may close the connection before it has taken everything.
     talkers.iter().for_each(|mut talker| drop(talker.write_all(&frame)));
     assert!(talkers.iter().all(is_closed));
-    assert!(memory(node).1 - before < 16 << 20);
+    assert!(memory(node).1.saturating_sub(before) < 16 << 20);
     drop(talkers);
 
     let (manager, admin) = (dev.managers().parse().unwrap(), dev.admin("storage-node-1"));

@@ -117,7 +117,8 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
         let taken = volumes.iter().find(|volume| volume["name"] == "taken").cloned().unwrap_or_default();
         if taken["attachment"]["clients"] == 1 { Ok(()) } else { Err(taken["attachment"].to_string()) }
     });
-    let body = format!("{FILESYSTEM}mkdir /mnt/db\n{}", help_examples("disks"));
+    let examples = help_examples("disks");
+    let body = format!("{FILESYSTEM}mkdir /mnt/db\n{examples}");
     let mut guest = Guest::boot(&script(gateway, &body));
 
     failed(&guest.json("NO-MODULE", PATIENCE), 1, "failed", &["modprobe nbd"]);
@@ -178,7 +179,9 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
     released.check("detach", &detached["said"]);
     released.finish();
     assert_eq!(guest.line("ERRORS", PATIENCE), "0");
-    guest.finish(PATIENCE);
+    // Each example gets as much time as the commands above.
+    let commands = examples.lines().filter(|line| line.starts_with("quoin ")).count();
+    guest.finish(PATIENCE * u32::try_from(commands).unwrap());
 }
 
 const TAKE_OVER: &str = r#"
