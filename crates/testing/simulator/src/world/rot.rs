@@ -228,7 +228,31 @@ impl World {
             self.note_damage(place, offset..offset + BLOCK_BYTES);
             self.spoil(place, &*data, *at);
         }
+        if found.len() > 1 {
+            for other in self.equal_blocks(place, block, info.checksums[block as usize]) {
+                let offset = other.offset + block * BLOCK_BYTES;
+                self.observer.harm.damaged(other.volume, offset..offset + BLOCK_BYTES, other.replica);
+            }
+        }
         !found.is_empty()
+    }
+
+    /// The extents at other offsets of the same node whose block has this checksum, too.
+    fn equal_blocks(&self, place: Place, block: u64, checksum: u32) -> Vec<Place> {
+        let mut equal = Vec::new();
+        for volume in self.managers.volumes() {
+            let has_it = |other: &Place| {
+                let views = volume.snapshots.iter().map(|it| View::Snapshot(it.id)).chain([View::Live]);
+                let mut entries = views.filter_map(|view| self.used_entry(*other, view));
+                entries.any(|entry| entry.checksums[block as usize] == checksum)
+            };
+            for segment in 0..volume.segments.len() {
+                let extents = 0..volume.segment_bytes / EXTENT_BYTES;
+                let places = extents.map_while(|at| self.place_of(volume.id, segment, at, place.node));
+                equal.extend(places.filter(|other| other.offset != place.offset).filter(has_it));
+            }
+        }
+        equal
     }
 
     fn spoil(&mut self, place: Place, data: &dyn File, at: u64) {
