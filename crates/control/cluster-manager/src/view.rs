@@ -273,6 +273,7 @@ impl View<'_> {
             capacity_bytes: report.map_or(node.capacity_bytes, |report| report.capacity_bytes),
             used_bytes: report.map_or(0, |report| report.used_bytes),
             free_bytes: report.map(|report| report.free_bytes()),
+            unbacked_bytes: report.map_or(0, |report| report.unbacked_bytes),
             replicas: u32::try_from(self.state.replica_count_on(node.id)).unwrap_or(u32::MAX),
             last_heartbeat_age_ms: millis(silence),
             version: node.version.clone(),

@@ -15,6 +15,7 @@ mod metrics;
 mod peer;
 mod queued_reads;
 mod read_thread;
+mod room;
 mod scrub_file;
 mod start;
 mod turns;
@@ -192,7 +193,13 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     if let Some(wanted) = shell.threads.connects() {
         tokio::task::spawn_local(peer::connect_all(shell.clone(), wanted));
     }
-    tokio::task::spawn_local(manager::run(shell.clone(), config.heartbeat_interval, started.cataloguer));
+    let room = room::follow(&config.data_dir, config.heartbeat_interval);
+    tokio::task::spawn_local(manager::run(
+        shell.clone(),
+        config.heartbeat_interval,
+        started.cataloguer,
+        room,
+    ));
     tokio::task::spawn_local(connection::accept(shell.clone(), Listeners { tcp: listener, local }));
     tokio::task::spawn_local(tick(shell.clone(), metrics));
     tokio::task::spawn_local(queued_reads::run(shell.clone(), queueing));

@@ -1,16 +1,19 @@
 //! The calls to the cluster managers: heartbeats, reports, and the watch of replicas. Never on the I/O path.
 
 use super::cataloguer::Cataloguer;
+use super::room::Room;
 use super::{Shell, start};
-use quoin_api::v1::{AnswerRequest, DiskFigures, Question, ReplicaAssignments, WatchReplicasRequest};
+use quoin_api::v1::{
+    AnswerRequest, DiskFigures, FilesystemRoom, Question, ReplicaAssignments, WatchReplicasRequest,
+};
 use quoin_os::clock;
 use quoin_rpc::AgentClient;
 use quoin_service::alarm::Alarm;
 use quoin_storage_node::agent::Agent;
 use quoin_storage_node::convert;
 use quoin_storage_node::node::Node;
-use quoin_types::ReplicaId;
 use quoin_types::identity::{Principal, Role};
+use quoin_types::{EXTENT_BYTES, ReplicaId};
 use std::rc::Rc;
 use std::time::Duration;
 use tonic::Status;
@@ -21,10 +24,10 @@ const TRY_AGAIN: Duration = Duration::from_millis(200);
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 
 /// Talks to the cluster managers until the node stops.
-pub(super) async fn run(shell: Rc<Shell>, heartbeat_interval: Duration, cataloguer: Cataloguer) {
+pub(super) async fn run(shell: Rc<Shell>, heartbeat_interval: Duration, cataloguer: Cataloguer, room: Room) {
     let all = async {
         tokio::join!(
-            heartbeats(&shell, heartbeat_interval),
+            heartbeats(&shell, heartbeat_interval, &room),
             watch(&shell, &cataloguer),
             report(&shell, &cataloguer)
         )
@@ -37,10 +40,12 @@ fn with_agent<T>(shell: &Shell, build: impl FnOnce(&mut Agent, &Node) -> T) -> O
     shell.node.borrow().as_ref().map(|node| build(&mut shell.agent.borrow_mut(), node))
 }
 
-async fn heartbeats(shell: &Shell, interval: Duration) {
+async fn heartbeats(shell: &Shell, interval: Duration, room: &Room) {
     let mut alarm = Alarm::new();
     while let Some(mut request) = with_agent(shell, |agent, node| agent.heartbeat(node, clock::now())) {
         request.unix_ms = clock::unix_ms();
+        let held_bytes = with_agent(shell, |_, node| node.engine().promisable() * EXTENT_BYTES).unwrap_or(0);
+        request.filesystem = room.borrow().clone().map(|room| FilesystemRoom { held_bytes, ..room });
         let call =
             async |mut client: AgentClient<_>| Ok(client.node_heartbeat(request.clone()).await?.into_inner());
         match shell.managers.heartbeat(interval, call).await {

@@ -116,8 +116,9 @@ impl Agent {
             number: self.heartbeats,
             space: self.space.next(node, self.heartbeats),
             leaving: false,
-            // The shell has the wall clock.
+            // The shell has the wall clock and the filesystem.
             unix_ms: 0,
+            filesystem: None,
             machine: self.registration.machine.clone(),
             host: self.registration.host.clone(),
             reserve_bytes: space.reserve_bytes,

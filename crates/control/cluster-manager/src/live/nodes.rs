@@ -1,7 +1,7 @@
 //! What storage nodes reported recently. Reports are kept by start, so that nothing is concluded from an earlier one.
 
 use super::{Live, Presence};
-use quoin_api::v1::{LackingBlocks, ReplicaLimit};
+use quoin_api::v1::{FilesystemRoom, LackingBlocks, ReplicaLimit};
 use quoin_cluster::planner::sizes::{CopySize, Sizes};
 use quoin_cluster::space::Space;
 use quoin_cluster::{Cause, ClusterTime, Node};
@@ -32,6 +32,10 @@ pub(crate) struct NodeReport {
     pub(crate) knows_losses: bool,
     /// Others use the filesystem, too, and have left no room for the rest of the capacity.
     pub(crate) filesystem_full: bool,
+    /// What is left of that filesystem; `None` if it is too old to say.
+    pub(crate) filesystem: Option<FilesystemRoom>,
+    /// By how much its share of that falls short of its capacity. The leader works this out.
+    pub(crate) unbacked_bytes: u64,
     /// The disk cannot keep up with what is written to it.
     pub(crate) disk_is_slow: bool,
     /// How many replicas it can hold; `None` if it is too old to say.
@@ -57,18 +61,22 @@ pub(crate) struct NodeReport {
 }
 
 impl NodeReport {
-    /// The space that new writes may take.
+    /// What its capacity leaves for new writes.
     pub(crate) fn room_bytes(&self) -> u64 {
         self.capacity_bytes.saturating_sub(self.used_bytes).saturating_sub(self.reserve_bytes)
     }
 
-    /// The part of that which its filesystem really has.
+    /// The part of that which its filesystem really has for it. These figures can be added up.
     pub(crate) fn free_bytes(&self) -> u64 {
-        if self.filesystem_full { 0 } else { self.room_bytes() }
+        if self.filesystem_full { 0 } else { self.room_bytes().saturating_sub(self.unbacked_bytes) }
     }
 
+    /// The disk, as far as its filesystem has room for it.
     pub(crate) fn space(&self) -> Space {
-        Space { capacity_bytes: self.capacity_bytes, free_bytes: self.room_bytes() }
+        Space {
+            capacity_bytes: self.capacity_bytes.saturating_sub(self.unbacked_bytes),
+            free_bytes: self.free_bytes(),
+        }
     }
 
     /// Whether the disk or its filesystem is full.
@@ -79,7 +87,7 @@ impl NodeReport {
     /// Whether the node tells gateways that its disk is full. Without a reserve, the report is only a registration, or
     /// comes from an older version.
     pub(crate) fn is_full(&self) -> bool {
-        self.reserve_bytes > 0 && self.space().is_full()
+        self.reserve_bytes > 0 && Space { free_bytes: self.room_bytes(), ..self.space() }.is_full()
     }
 }
 
@@ -90,7 +98,7 @@ pub(super) struct Contact {
     start_count: u64,
     /// The time of the last report; without one, the time since which one is expected.
     at: ClusterTime,
-    report: Option<NodeReport>,
+    pub(super) report: Option<NodeReport>,
     /// The same as `at`, for the first report.
     since: ClusterTime,
 }
@@ -138,6 +146,7 @@ impl Live {
                 // A registration does not say how full the disk is, which must not make it look empty.
                 if let (Some(last), Some(report)) = (last, &mut report) {
                     report.used_bytes = report.used_bytes.max(last.used_bytes);
+                    report.filesystem = report.filesystem.take().or(last.filesystem);
                 }
             }
             Some(before) if before.report.is_some() => since = before.since,

@@ -244,6 +244,8 @@ pub(crate) fn heartbeat(
             scrub_interval: request.scrub_interval_ms.map(Duration::from_millis),
             knows_losses: request.knows_losses,
             filesystem_full: request.filesystem_full,
+            filesystem: request.filesystem.clone(),
+            unbacked_bytes: 0,
             disk_is_slow: request.disk_is_slow,
             replica_limit: request.replica_limit.clone(),
             disk_stuck: Duration::from_millis(request.disk_stuck_ms),
