@@ -8,6 +8,7 @@
 //! `problems` puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], storage
 //! nodes and gateways through [`watch`], and readers of snapshots through [`location`]. `quoin_manager_shell` runs it.
 
+pub mod alert_claims;
 pub mod capacity;
 mod drain;
 mod duties;

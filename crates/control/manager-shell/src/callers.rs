@@ -81,6 +81,8 @@ fn audience(path: &str) -> Audience {
     match path {
         "/quoin.v1.Cluster/DescribeManager" => Audience::Admins,
         "/quoin.v1.Cluster/GetUsage" => Audience::Viewers,
+        "/quoin.v1.Cluster/ClaimAlerts" => Audience::Hosts,
+        "/quoin.v1.Cluster/TryPorts" => Audience::Machines,
         "/quoin.v1.Agent/WatchReplicas" => Audience::Nodes,
         "/quoin.v1.Agent/WatchGateway" => Audience::Gateways,
         "/quoin.v1.Identity/WatchTrust" => Audience::Members,

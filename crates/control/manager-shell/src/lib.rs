@@ -13,6 +13,7 @@ mod directory;
 mod driver;
 mod figures;
 mod history;
+mod ports;
 mod revoked;
 mod route;
 mod run;

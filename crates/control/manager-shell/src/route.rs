@@ -7,6 +7,7 @@ use crate::channels::Channels;
 use crate::driver::Handle;
 use crate::signer::Signer;
 use quoin_cluster::{RefusalKind, RequestId};
+use quoin_cluster_manager::alert_claims::AlertClaims;
 use quoin_cluster_manager::member::{self, Answer, Method, Refused, Reply, address_of};
 use quoin_cluster_manager::shared::Shared;
 use quoin_identity::Voucher;
@@ -14,7 +15,7 @@ use quoin_rpc::{REQUEST_ID, Refusal, headers, is_unreachable};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +43,7 @@ pub(crate) struct Api {
     pub(crate) channels: Channels,
     pub(crate) signer: Signer,
     pub(crate) voucher: Option<Arc<dyn Voucher>>,
+    pub(crate) alert_claims: Mutex<AlertClaims>,
     /// The configured addresses of the managers.
     pub(crate) peers: BTreeMap<u64, String>,
     /// Cancelled when this member stops, or is dropped.

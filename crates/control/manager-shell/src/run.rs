@@ -122,6 +122,7 @@ async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), 
         channels,
         signer,
         voucher: config.voucher.clone(),
+        alert_claims: Default::default(),
         peers: config.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect(),
         ended: ended.clone(),
     });

@@ -4,8 +4,8 @@
 
 use crate::callers::{self, Asker};
 use crate::route::{Api, to_status};
-use crate::usage;
 use crate::watch::{WatchStream, watch};
+use crate::{ports, usage};
 use quoin_api::v1;
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster_manager::member::{Refused, Reply};
@@ -13,7 +13,7 @@ use quoin_cluster_manager::watch::{GatewayWatch, NodeWatch, TrustWatch};
 use quoin_rpc::{Agent, Cluster, Identity, IdentityClient, agent_client, cluster_client};
 use quoin_service::refusals;
 use quoin_types::{DiskId, GatewayId, NodeId};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use tonic::{Code, Request, Response, Status};
 
 /// The three services.
@@ -56,6 +56,21 @@ macro_rules! services {
                 request: Request<v1::GetUsageRequest>,
             ) -> Result<Response<v1::Usage>, Status> {
                 usage::answer(&self.0, request.into_inner()).map(Response::new)
+            }
+
+            async fn claim_alerts(
+                &self,
+                request: Request<v1::ClaimAlertsRequest>,
+            ) -> Result<Response<v1::ClaimAlertsReply>, Status> {
+                let mut claims = self.0.alert_claims.lock().unwrap_or_else(PoisonError::into_inner);
+                claims.answer(request.into_inner(), quoin_os::clock::now()).map(Response::new).map_err(to_status)
+            }
+
+            async fn try_ports(
+                &self,
+                request: Request<v1::TryPortsRequest>,
+            ) -> Result<Response<v1::TryPortsReply>, Status> {
+                ports::answer(self, request).await.map(Response::new)
             }
 
             async fn describe_manager(

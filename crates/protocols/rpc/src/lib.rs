@@ -15,6 +15,7 @@ pub mod names;
 mod pages;
 mod patience;
 mod peers;
+pub mod ports;
 mod refusal;
 mod request_id;
 pub mod sealed;

@@ -173,11 +173,14 @@ impl Managers {
 
     /// Asks the manager at this address, and no other, to describe itself.
     pub async fn describe(&self, address: &str) -> Result<quoin_api::v1::MemberDescription, Status> {
+        Ok(self.only(address)?.describe_manager(quoin_api::v1::DescribeManagerRequest {}).await?.into_inner())
+    }
+
+    /// A client for one request to the manager at this address, and to no other.
+    pub fn only(&self, address: &str) -> Result<Attempt, Status> {
         let peer = Peer::new(address, self.security())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let mut manager =
-            attempt(self.inner.peers.link(&peer.calls), &RequestId::new(self.delegation.clone())?);
-        Ok(manager.describe_manager(quoin_api::v1::DescribeManagerRequest {}).await?.into_inner())
+        Ok(attempt(self.inner.peers.link(&peer.calls), &RequestId::new(self.delegation.clone())?))
     }
 
     /// Like [`Managers::call`], for the service that storage nodes and gateways use.
