@@ -44,7 +44,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
          SalvageVolume VerifyVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
-         PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager",
+         ClearDiskErrors PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager",
     ),
     (&[StorageNode], "Agent", "RegisterNode NodeHeartbeat WatchReplicas ReportReplicas"),
     (&[Gateway], "Agent", "Attach Detach SetReservations AnnounceLogin GatewayHeartbeat WatchGateway"),

@@ -18,6 +18,7 @@ pub(crate) mod restores;
 pub mod series;
 mod standby_groups;
 pub(crate) mod standbys;
+mod unchecked;
 
 use crate::drain;
 use crate::duties::Duties;
@@ -91,7 +92,7 @@ impl View<'_> {
             cluster_id: cluster_id(self.state),
             naming: self.state.naming(),
             space: self.live.space_of(self.state, volume),
-            unchecked: volume.dirty && volume.attachment.is_none(),
+            unchecked: self.is_unchecked(volume),
             comparison: self.comparison(volume),
             continues_on_demand: self.continues_on_demand(volume),
             ..stored_volume(volume, segments)
@@ -278,6 +279,7 @@ impl View<'_> {
             last_heartbeat_age_ms: millis(silence),
             version: node.version.clone(),
             damaged_extents: report.map_or(0, |report| report.damaged_extents),
+            disk_record: self.live.disk_record(node),
             machine: node.machine().to_owned(),
             filesystem_full: report.is_some_and(|report| report.filesystem_full),
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),

@@ -129,8 +129,14 @@ features! {
     LostBlocks = V8;
     /// The state records how far segments have durably come.
     Reached = V8;
+    /// The state records which gateways were stopped with clients.
+    StrandedClients = V8;
     /// The clones of a volume that does not change share one hidden snapshot.
     CommonSources = V8;
+    /// Each disk has a record of its damage and I/O errors.
+    DiskRecords = V8;
+    /// A maintenance can have an owner.
+    MaintenanceOwners = V8;
 }
 
 impl State {

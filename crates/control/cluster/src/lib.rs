@@ -11,6 +11,7 @@ pub mod backups;
 pub mod codec;
 pub mod commands;
 mod crowding;
+mod disk_record;
 mod encryption;
 pub mod events;
 mod format;
@@ -54,6 +55,7 @@ pub use commands::{
     Candidate, Command, Outcome, Previous, Proposal, RequestId, SegmentAt, SegmentChange, apply,
     apply_proposal,
 };
+pub use disk_record::DiskRecord;
 pub use encryption::Rekeying;
 pub use format::{Feature, Format};
 pub use group::{Group, GroupStage};

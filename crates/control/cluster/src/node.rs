@@ -1,5 +1,6 @@
 //! Storage nodes as the managers know them.
 
+use crate::DiskRecord;
 use crate::health::{Absence, Cause, ClusterTime, Health};
 use crate::labels::Labels;
 use quoin_types::{DiskId, InstanceId, NodeId};
@@ -64,6 +65,10 @@ pub struct Node {
     pub labels: Labels,
     /// Until then, its absence is expected and does not count.
     pub maintenance_until: ClusterTime,
+    /// Who has announced that; empty if they have not said.
+    pub maintenance_owner: String,
+    /// What its disk has got wrong.
+    pub disk_record: DiskRecord,
     /// Its last absences that are over. Only what leaders plan depends on them.
     pub absences: Absences,
 }

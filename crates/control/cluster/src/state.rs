@@ -60,8 +60,11 @@ pub struct State {
     pub(crate) managers: BTreeMap<u64, Manager>,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) hosts: BTreeMap<Process, Host>,
+    pub(crate) stranded: BTreeMap<GatewayId, Vec<VolumeId>>,
     /// By address, when the maintenance of managers ends whose machines have no storage nodes.
     pub(crate) manager_maintenance: BTreeMap<String, ClusterTime>,
+    /// The owners of those that have one.
+    pub(crate) manager_maintenance_owners: BTreeMap<String, String>,
     pub(crate) volumes: BTreeMap<VolumeId, Volume>,
     pub(crate) retired_disks: BTreeMap<DiskId, NodeId>,
     pub(crate) recoveries: Vec<Recovery>,
@@ -306,7 +309,8 @@ impl State {
 
     /// The gateways that have attached or published volumes.
     pub fn gateways(&self) -> BTreeSet<&GatewayId> {
-        self.attached_processes().map(|(gateway, _)| gateway).chain(self.index.published.keys()).collect()
+        let attached = self.attached_processes().map(|(gateway, _)| gateway);
+        attached.chain(self.index.published.keys()).chain(self.stranded.keys()).collect()
     }
 
     /// How many volumes are attached to a gateway.

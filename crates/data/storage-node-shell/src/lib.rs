@@ -221,7 +221,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         }
     }
     stopping.cancel();
-    shell.end_if_failed()?;
+    manager::end_if_failed(&shell).await?;
     tracing::info!("making everything durable");
     manager::say_goodbye(&shell).await;
     // It has logged its own errors, and they cost no data.
@@ -405,17 +405,10 @@ impl Shell {
     /// Waits for the jobs in flight, so that the engine can be shut down.
     async fn drain(&self, done: &mut io_threads::Finished) -> Result<(), Fatal> {
         while self.threads.disk_jobs_in_flight() {
-            self.end_if_failed()?;
+            manager::end_if_failed(self).await?;
             let Some(done) = done.recv().await else { break };
             self.done(done);
         }
-        self.end_if_failed()
-    }
-
-    fn end_if_failed(&self) -> Result<(), Fatal> {
-        let Some(fatal) = self.fatal.take() else { return Ok(()) };
-        // Jobs may still be in flight, so the disk must stay locked until the process ends, and they with it.
-        std::mem::forget(self.node.borrow_mut().take());
-        Err(fatal)
+        manager::end_if_failed(self).await
     }
 }

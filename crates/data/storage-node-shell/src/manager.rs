@@ -11,7 +11,7 @@ use quoin_rpc::AgentClient;
 use quoin_service::alarm::Alarm;
 use quoin_storage_node::agent::Agent;
 use quoin_storage_node::convert;
-use quoin_storage_node::node::Node;
+use quoin_storage_node::node::{Fatal, Node};
 use quoin_types::identity::{Principal, Role};
 use quoin_types::{EXTENT_BYTES, ReplicaId};
 use std::rc::Rc;
@@ -87,6 +87,23 @@ fn answer(shell: &Shell, question: &Question) {
 /// Tells the managers that the node stops. It stops even if nobody answers.
 pub(super) async fn say_goodbye(shell: &Shell) {
     let Some(last) = with_agent(shell, |agent, node| agent.goodbye(node, clock::now())) else { return };
+    send_last(shell, last).await;
+}
+
+/// If the disk has failed, takes the node out of service, and then tells the managers.
+pub(super) async fn end_if_failed(shell: &Shell) -> Result<(), Fatal> {
+    let Some(fatal) = shell.fatal.take() else { return Ok(()) };
+    let last = with_agent(shell, |agent, node| agent.report_failure(node, clock::now()));
+    // Jobs may still be in flight, so the disk must stay locked until the process ends, and they with it.
+    std::mem::forget(shell.node.borrow_mut().take());
+    shell.sessions.borrow().values().for_each(|link| link.closed.cancel());
+    if let Some(last) = last {
+        send_last(shell, last).await;
+    }
+    Err(fatal)
+}
+
+async fn send_last(shell: &Shell, last: NodeHeartbeatRequest) {
     let call = shell.managers.heartbeat(GOODBYE_MAX, async |mut client| {
         Ok(client.node_heartbeat(last.clone()).await?.into_inner())
     });

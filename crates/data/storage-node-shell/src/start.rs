@@ -96,6 +96,7 @@ pub(super) async fn start(
     tracing::info!(node = %identity.node, cluster = %identity.cluster, "registered");
     let mut node = Node::new(identity, engine, &opened, config.limits, Timing::default(), clock::now())?;
     node.resume_scrub(super::scrub_file::load(&*dir), clock::now(), clock::unix_ms());
+    node.resume_disk_errors(reply.disk_errors);
     let agent = Agent::new(registration, config.heartbeat_interval);
     Ok(Started { node, managers, agent, cataloguer: Cataloguer::start(dir.clone()), dir })
 }

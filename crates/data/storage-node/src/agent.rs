@@ -3,7 +3,9 @@
 
 use crate::node::Node;
 use crate::space_reports::SpaceReports;
-use quoin_api::v1::{HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest};
+use quoin_api::v1::{
+    DiskErrors, HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest,
+};
 use quoin_store::{DiskFormat, Engine, Unopened};
 use quoin_types::{BootId, Moment, ReplicaId};
 use std::collections::BTreeSet;
@@ -97,6 +99,7 @@ impl Agent {
         self.next_heartbeat = now.next_multiple(self.heartbeat_interval);
         self.heartbeats += 1;
         let (space, (lacking, lacks_more)) = (node.engine().space(), node.lacking_blocks());
+        let (unchecked, more_unchecked) = node.unchecked_volumes();
         NodeHeartbeatRequest {
             node: node.identity().node.0,
             disk: self.registration.disk.clone(),
@@ -106,8 +109,11 @@ impl Agent {
             replicas: node.replica_counts().0 as u32,
             damaged_extents: node.damaged_extents() as u64,
             damaged_volumes: node.damaged_volumes(),
+            disk_errors: Some(node.disk_errors()),
             lacking,
             lacks_more,
+            unchecked,
+            more_unchecked,
             scrub_interval_ms: node.scrub_interval().map(|time| time.as_millis() as u64),
             knows_losses: true,
             disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
@@ -153,6 +159,13 @@ impl Agent {
     pub fn goodbye(&mut self, node: &Node, now: Moment) -> NodeHeartbeatRequest {
         self.last_reply = HeartbeatReply::default();
         NodeHeartbeatRequest { leaving: true, ..self.heartbeat(node, now) }
+    }
+
+    /// The last heartbeat after the disk has failed, with that error, which the disk may be unable to keep. It is no
+    /// goodbye, so the managers count a crash.
+    pub fn report_failure(&mut self, node: &Node, now: Moment) -> NodeHeartbeatRequest {
+        let disk_errors = Some(node.disk_errors().plus(DiskErrors { io_errors: 1, damaged_extents: 0 }));
+        NodeHeartbeatRequest { disk_errors, leaving: false, ..self.goodbye(node, now) }
     }
 
     /// Takes the node's [`Output::Created`](crate::node::Output::Created).

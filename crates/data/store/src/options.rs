@@ -78,6 +78,8 @@ pub struct Opened {
     pub power_was_lost: bool,
     /// Whether the last start ended without a clean shutdown.
     pub crashed: bool,
+    /// Whether it ended because the disk had failed.
+    pub had_failed: bool,
     /// How many records were replayed from the journal.
     pub replayed_records: u64,
     /// How many bytes of the journal were replayed.

@@ -37,7 +37,13 @@ impl Maintenance {
 
 fn announcement(name: String, length: Duration) -> Request {
     let for_ms = length.as_millis() as u64;
-    Request::Maintenance(v1::AnnounceMaintenanceRequest { name, for_ms, force: false, exclusive: for_ms > 0 })
+    Request::Maintenance(v1::AnnounceMaintenanceRequest {
+        name,
+        for_ms,
+        force: false,
+        exclusive: for_ms > 0,
+        owner: String::new(),
+    })
 }
 
 pub(crate) fn check_no_maintenance(sight: &Sight) -> Result<(), String> {

@@ -5,6 +5,7 @@
 mod ancestors;
 pub mod convert;
 mod difference;
+mod disk_errors;
 mod freeze;
 mod history;
 pub mod measured;

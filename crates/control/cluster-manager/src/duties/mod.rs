@@ -13,6 +13,7 @@ mod background;
 mod backups;
 mod comparisons;
 mod damage;
+mod disk_errors;
 mod failed;
 mod fault_events;
 mod gateway_events;
@@ -98,6 +99,7 @@ duties! {
     ended: attachments::EndedAttachments, every Check;
     turns: turns::Turns, every Check;
     damage: damage::Damage, every Check;
+    disk_errors: disk_errors::DiskErrors, every Check;
     groups: groups::Groups, every Check;
     reached: reached::Progress, every Check;
     comparisons: comparisons::Comparisons, every Check;

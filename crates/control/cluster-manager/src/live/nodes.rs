@@ -5,8 +5,8 @@ use quoin_api::v1::{FilesystemRoom, LackingBlocks, ReplicaLimit};
 use quoin_cluster::planner::sizes::{CopySize, Sizes};
 use quoin_cluster::space::Space;
 use quoin_cluster::{Cause, ClusterTime, Node};
-use quoin_types::{DiskId, InstanceId};
-use std::collections::BTreeMap;
+use quoin_types::{DiskId, InstanceId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A storage node's last heartbeat.
@@ -22,10 +22,16 @@ pub(crate) struct NodeReport {
     pub(crate) damaged_extents: u64,
     /// The same by the id of the volume.
     pub(crate) damaged_volumes: BTreeMap<u64, u64>,
+    /// Its disk's errors since it was formatted; `None` if it is too old to count them.
+    pub(crate) disk_errors: Option<DiskErrors>,
     /// The blocks that its replicas lack.
     pub(crate) lacking: Vec<LackingBlocks>,
     /// Whether that list is not complete.
     pub(crate) lacks_more: bool,
+    /// H2: the volumes whose copies there may lack writes.
+    pub(crate) unchecked: BTreeSet<VolumeId>,
+    /// Whether any other volume may be among them.
+    pub(crate) more_unchecked: bool,
     /// The least time between two laps of its scrub; `None` if it does not scrub.
     pub(crate) scrub_interval: Option<Duration>,
     /// Whether it can record lost blocks, once its disk has the format (rule E8).
@@ -101,6 +107,8 @@ pub(super) struct Contact {
     pub(super) report: Option<NodeReport>,
     /// The same as `at`, for the first report.
     since: ClusterTime,
+    /// The most that this or an earlier start of the disk has reported.
+    disk_errors: DiskErrors,
 }
 
 impl Contact {
@@ -139,6 +147,8 @@ impl Live {
 
     fn update_contact(&mut self, node: &Node, mut report: Option<NodeReport>) {
         let (at, mut since) = (self.now(), self.now());
+        let reported = report.as_ref().and_then(|report| report.disk_errors);
+        let disk_errors = self.disk_errors(node).at_least(reported.unwrap_or_default());
         match self.nodes.remove(&node.id) {
             Some(before) if !before.is_of(node) => {
                 let last = before.report.filter(|_| before.disk == node.disk);
@@ -152,8 +162,10 @@ impl Live {
             Some(before) if before.report.is_some() => since = before.since,
             _ => {}
         }
-        self.nodes
-            .insert(node.id, Contact { disk: node.disk, start_count: node.start_count, at, report, since });
+        self.nodes.insert(
+            node.id,
+            Contact { disk: node.disk, start_count: node.start_count, at, report, since, disk_errors },
+        );
     }
 
     fn contact(&self, node: &Node) -> Option<&Contact> {
@@ -163,6 +175,24 @@ impl Live {
     /// What a node's current start last reported to this leader.
     pub(crate) fn node_report(&self, node: &Node) -> Option<&NodeReport> {
         self.contact(node)?.report.as_ref()
+    }
+
+    /// The errors of a node's disk since it was formatted, with those that the state does not have yet.
+    pub(crate) fn disk_errors(&self, node: &Node) -> DiskErrors {
+        let contact = self.nodes.get(&node.id).filter(|contact| contact.disk == node.disk);
+        node.disk_record.lifetime.at_least(contact.map(|contact| contact.disk_errors).unwrap_or_default())
+    }
+
+    /// The record of a node's disk, with the same errors; `None` if it is only empty because the node does not count.
+    pub(crate) fn disk_record(&self, node: &Node) -> Option<DiskRecord> {
+        let lifetime = self.disk_errors(node);
+        let counts = self.node_report(node).is_none_or(|report| report.disk_errors.is_some());
+        (counts || lifetime.count() > 0).then(|| DiskRecord {
+            errors: Some(lifetime.since(node.disk_record.cleared)),
+            lifetime: Some(lifetime),
+            last_unix_ms: node.disk_record.last_unix_ms,
+            failing: node.disk_record.is_failing,
+        })
     }
 
     /// The sizes of copies in each node's last heartbeat.

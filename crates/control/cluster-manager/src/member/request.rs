@@ -68,6 +68,7 @@ macro_rules! requests {
                 remove_node RemoveNode(v1::RemoveNodeRequest) -> v1::RemoveNodeReply = node_admin::remove, Admins, Changes;
                 set_node_mode SetNodeMode(v1::SetNodeModeRequest) -> v1::Node = node_admin::set_mode, Admins, Changes;
                 label_node LabelNode(v1::LabelNodeRequest) -> v1::Node = node_admin::label, Admins, Changes;
+                clear_disk_errors ClearDiskErrors(v1::ClearDiskErrorsRequest) -> v1::Node = node_admin::clear_disk_errors, Admins, Changes;
                 report_shutdown ReportShutdown(v1::ReportShutdownRequest) -> v1::ReportShutdownReply = shutdowns::report, Hosts, Reports;
                 announce_maintenance AnnounceMaintenance(v1::AnnounceMaintenanceRequest) -> v1::AnnounceMaintenanceReply = node_admin::announce_maintenance, Admins, Changes;
 

@@ -3,8 +3,56 @@
 use super::{Problem, Rank};
 use crate::excluded::{first_few, near_limit};
 use crate::live::NodeReport;
+use crate::remark::Remark;
 use crate::view::View;
 use quoin_api::v1;
+use quoin_cluster::{Mode, Node};
+
+/// How many copies of a failing disk are looked at to choose the advice.
+const COPIES_SAMPLED: usize = 64;
+
+/// A disk that keeps failing. It may still have the only good copy of some block, so the advice is never to replace or
+/// remove it: a drain drops no copy before the new one is complete.
+#[allow(dead_code, reason = "its caller follows")]
+pub(super) fn failing(view: &View<'_>, node: &Node) -> Option<Problem> {
+    let errors = view.live.disk_record(node).filter(|record| record.failing)?.errors?;
+    let name = &node.name;
+    let fact = format!("the disk of storage node {name} keeps failing: it has had {errors}; ");
+    let clear = |before: &str| {
+        let before = format!("{fact}{before}; if you have fixed the cause, ");
+        Remark::suggest(&before, &format!("quoin node clear-errors {name}"), " clears its record")
+    };
+    if view.state.needed_count_on(node.id) == 0 {
+        return Some((Rank::Notable, clear("it holds no current copies")));
+    }
+    let is_held = view.duties.repair.blocked(node.id).is_some_and(|blocked| !blocked.is_empty());
+    let remark = match node.is_drained() {
+        true if is_held => clear("some of its copies cannot be moved yet"),
+        true => format!("{fact}its copies are being moved to other disks").into(),
+        false if has_spare(view, node) => {
+            Remark::suggest(&fact, &format!("quoin node drain {name}"), " moves its copies to other disks")
+        }
+        false => clear("add a disk that can take its copies, and then drain it"),
+    };
+    Some((Rank::Endangered, remark))
+}
+
+/// Whether a drain looks promising. If the planner finds no place after all, the drain says why.
+fn has_spare(view: &View<'_>, node: &Node) -> bool {
+    let nodes = view.state.nodes();
+    let is_fit =
+        |other: &&Node| other.mode == Mode::Open && other.health.is_online() && !other.disk_record.is_failing;
+    view.state.needed_on(node.id).take(COPIES_SAMPLED).all(|(_, segment, _)| {
+        let staying = || segment.voters().filter(|copy| copy.node != node.id);
+        nodes.values().filter(is_fit).any(|other| {
+            // A disk beside the failing one brings the copies no closer together than they are.
+            let is_beside = other.machine() == node.machine();
+            staying().all(|copy| {
+                copy.node != other.id && (is_beside || !view.state.stop_together(copy.node, other.id))
+            })
+        })
+    })
+}
 
 /// Damage that is not repaired yet. It is rarely seen here, because a repair takes moments if a good copy is in reach.
 pub(super) fn damage(node: &v1::Node) -> Option<String> {

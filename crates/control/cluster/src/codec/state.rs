@@ -9,7 +9,7 @@ use crate::node::{Absences, Node};
 use crate::policy::Policy;
 use crate::recovery::Recovery;
 use crate::state::{Counters, State};
-use crate::{Absence, Cause, ClusterTime, Feature, Health, Manager, Naming, Volume};
+use crate::{Absence, Cause, ClusterTime, DiskRecord, Feature, Health, Manager, Naming, Volume};
 use prost::Message as _;
 use quoin_api::v1;
 use quoin_types::{DirectoryId, Epoch, InstanceId, NodeId, SnapshotId, VolumeId};
@@ -31,11 +31,20 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         managers: state.managers.iter().map(manager_to_message).collect(),
         nodes: state.nodes.values().map(node_to_message).collect(),
         hosts: state.hosts.iter().map(host_to_message).collect(),
+        stranded: state
+            .stranded
+            .iter()
+            .map(|(gateway, volumes)| v1::StrandedClients {
+                gateway: gateway.0.clone(),
+                volumes: volumes.to_message(),
+            })
+            .collect(),
         manager_maintenance: state
             .manager_maintenance
             .iter()
             .map(|(address, until)| (address.clone(), until.as_millis()))
             .collect(),
+        manager_maintenance_owners: state.manager_maintenance_owners.clone(),
         records: Vec::new(),
         volumes: in_head.map(|known| volume::to_message(known, false)).collect(),
         retired_disks: state
@@ -93,6 +102,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         quotas: message.quotas.into_iter().map(|quota| (quota.prefix, quota.bytes)).collect(),
         overcommit_percent: message.overcommit_percent,
         name: message.name,
+        manager_maintenance_owners: message.manager_maintenance_owners,
         has_snapshot_reserve: message.has_snapshot_reserve,
         naming: Naming::from_message(message.naming),
         backups: Codec::from_message(message.backups)?,
@@ -106,6 +116,9 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
     }
     for (address, until_ms) in message.manager_maintenance {
         state.manager_maintenance.insert(address, ClusterTime::from_millis(until_ms));
+    }
+    for record in message.stranded {
+        state.put_stranded(Codec::from_message(record)?);
     }
     for record in message.hosts {
         state.put_host(HostRecord::from_message(record)?);
@@ -171,6 +184,8 @@ fn node_to_message(node: &Node) -> v1::StateNode {
         labels: node.labels.clone(),
         mode: node.mode.to_message(),
         maintenance_until_ms: node.maintenance_until.as_millis(),
+        maintenance_owner: node.maintenance_owner.clone(),
+        disk_record: (node.disk_record != DiskRecord::default()).then(|| node.disk_record.to_message()),
         absences: node.absences.count,
         absences_ms: u64::try_from(node.absences.total.as_millis()).unwrap_or(u64::MAX),
         absences_ended_ms: node.absences.ended.as_millis(),
@@ -196,6 +211,8 @@ fn node_from_message(m: v1::StateNode) -> Result<Node, CodecError> {
         labels: m.labels,
         mode: Codec::from_message(m.mode)?,
         maintenance_until: ClusterTime::from_millis(m.maintenance_until_ms),
+        maintenance_owner: m.maintenance_owner,
+        disk_record: DiskRecord::from_message(m.disk_record.unwrap_or_default())?,
         absences: Absences {
             count: m.absences,
             total: Duration::from_millis(m.absences_ms),

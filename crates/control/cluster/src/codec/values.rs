@@ -39,6 +39,7 @@ convert!(Bytes => Vec<u8>, |this| this.to_vec(), |m| Ok(m.into()));
 convert!(Principal, Role => String, |this| this.to_string(), |m| m.parse().map_err(|_| CodecError::Unknown("role")));
 convert!(v1::Freeze => i32, |this| *this as i32, |m| Self::try_from(m).map_err(|_| CodecError::Unknown("Freeze")));
 convert!(v1::Reached => v1::Reached, |this| *this, |m| Ok(m));
+convert!(v1::DiskErrors => Option<v1::DiskErrors>, |this| Some(*this), |m| Ok(m.unwrap_or_default()));
 convert!(v1::Comparison => v1::Comparison, |this| this.clone(), |m| Ok(m));
 convert!(GatewayId => String, |this| this.0.clone(), |m| Ok(Self(m)));
 convert!(Epoch, Generation, NodeId, ReplicaId, SnapshotId, VolumeId => u64, |this| this.0, |m| Ok(Self(m)));

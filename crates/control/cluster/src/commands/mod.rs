@@ -11,6 +11,7 @@ mod changes;
 mod clones;
 mod comparisons;
 mod deletion;
+mod disk_errors;
 mod drills;
 mod encryption;
 mod enrollment;
@@ -46,6 +47,7 @@ mod salvage;
 mod series;
 mod snapshots;
 mod standbys;
+mod stranded;
 mod turns;
 mod volumes;
 
@@ -56,6 +58,7 @@ pub use changes::*;
 pub use clones::*;
 pub use comparisons::*;
 pub use deletion::*;
+pub use disk_errors::*;
 pub use drills::*;
 pub use encryption::*;
 pub use enrollment::*;
@@ -87,6 +90,7 @@ pub use rollback::*;
 pub use salvage::*;
 pub use snapshots::*;
 pub use standbys::*;
+pub use stranded::*;
 pub use turns::*;
 pub use volumes::*;
 
@@ -182,11 +186,14 @@ commands! {
     ReportReplicas(_) = ReportReplicas, V4;
     ChangeHealth(_) = ChangeHealth, V4;
     RecordHosts(_) = RecordHosts, V7;
+    RecordStranded(_) = RecordStranded, V8;
     RemoveNode(_) = RemoveNode, V5;
     SetNodeMode(_) = SetNodeMode, V5;
     LabelNode(_) = LabelNode, V5;
-    AnnounceMaintenance(_) = AnnounceMaintenance, V5;
-    AnnounceManagerMaintenance(_) = AnnounceManagerMaintenance, V7;
+    RecordDiskErrors(_) = RecordDiskErrors, V8;
+    ClearDiskErrors(_) = ClearDiskErrors, V8;
+    AnnounceMaintenance(command) = AnnounceMaintenance, if command.owner.is_empty() { V5 } else { V8 };
+    AnnounceManagerMaintenance(command) = AnnounceManagerMaintenance, if command.owner.is_empty() { V7 } else { V8 };
 
     CreateVolume(command) = CreateVolume, command.needs();
     ResizeVolume(command) = ResizeVolume, command.needs();

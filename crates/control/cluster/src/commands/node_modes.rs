@@ -76,15 +76,17 @@ pub struct AnnounceMaintenance {
     pub at: ClusterTime,
     /// When their absence begins to count; `at` if the maintenance is over.
     pub until: ClusterTime,
+    /// Who asks, if they say. An owner ends no maintenance but its own.
+    pub owner: String,
 }
 
-codec!(AnnounceMaintenance <=> v1::AnnounceMaintenanceCommand { nodes; at: cluster_time_ms, until: until_ms });
+codec!(AnnounceMaintenance <=> v1::AnnounceMaintenanceCommand { nodes, owner; at: cluster_time_ms, until: until_ms });
 
 impl AnnounceMaintenance {
     /// The time is recorded as well: otherwise the next leader's clock could begin far behind, and the
     /// maintenance would last much longer.
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { ref nodes, at, until } = *self;
+        let Self { ref nodes, at, until, ref owner } = *self;
         if let Some(unknown) = nodes.iter().find(|id| !state.nodes.contains_key(id)) {
             return Err(Refusal::NodeUnknown(*unknown));
         }
@@ -92,10 +94,15 @@ impl AnnounceMaintenance {
         let minutes = until.since(at).as_secs().div_ceil(60);
         for id in nodes {
             let Some(node) = state.nodes.get_mut(id) else { continue };
+            if until <= at && !may_end(owner, &node.maintenance_owner) {
+                continue;
+            }
             node.maintenance_until = until;
+            node.maintenance_owner.clone_from(owner);
             let name = node.name.clone();
             if minutes > 0 {
-                let text = format!("storage node {name} may be away for {minutes} minutes");
+                let text =
+                    format!("storage node {name} may be away for {minutes} minutes{}", on_behalf(owner));
                 state.record("maintenance_announced", &name, text);
             } else {
                 state.record(
@@ -120,33 +127,63 @@ pub struct AnnounceManagerMaintenance {
     pub at: ClusterTime,
     /// When the maintenance ends.
     pub until: ClusterTime,
+    /// Who asks, if they say. An owner ends no maintenance but its own.
+    pub owner: String,
 }
 
 codec!(AnnounceManagerMaintenance <=> v1::AnnounceManagerMaintenanceCommand {
-    machine, managers; at: cluster_time_ms, until: until_ms
+    machine, managers, owner; at: cluster_time_ms, until: until_ms
 });
 
 impl AnnounceManagerMaintenance {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { ref machine, ref managers, at, until } = *self;
+        let Self { ref machine, ref managers, at, until, ref owner } = *self;
         if !managers.iter().all(|address| state.managers.values().any(|known| known.address == *address)) {
             return Err(Refusal::OtherManagers);
         }
         state.time = state.time.max(at);
+        let is_own =
+            |address: &String| may_end(owner, state.maintenance_owner(&Process::Manager(address.clone())));
+        if until <= at && !managers.iter().all(is_own) {
+            return Ok(Outcome::Done);
+        }
         state.manager_maintenance.extend(managers.iter().map(|address| (address.clone(), until)));
         state.manager_maintenance.retain(|_, end| *end > at);
+        let owners = &mut state.manager_maintenance_owners;
+        owners.extend(managers.iter().map(|address| (address.clone(), owner.clone())));
+        owners.retain(|address, owner| !owner.is_empty() && state.manager_maintenance.contains_key(address));
         let (kind, text) = match until.since(at).as_secs().div_ceil(60) {
             0 => ("maintenance_over", format!("the maintenance of machine {machine} is over")),
-            minutes => {
-                ("maintenance_announced", format!("machine {machine} may be away for {minutes} minutes"))
-            }
+            minutes => (
+                "maintenance_announced",
+                format!("machine {machine} may be away for {minutes} minutes{}", on_behalf(owner)),
+            ),
         };
         state.record(kind, machine, text);
         Ok(Outcome::Done)
     }
 }
 
+/// Operators name no owner, and may end any maintenance.
+fn may_end(asker: &str, owner: &str) -> bool {
+    asker.is_empty() || asker == owner
+}
+
+fn on_behalf(owner: &str) -> String {
+    if owner.is_empty() { String::new() } else { format!(", for {owner}") }
+}
+
 impl State {
+    /// The owner of this very process's last maintenance; empty if it had none.
+    pub fn maintenance_owner(&self, process: &Process) -> &str {
+        let owner = match process {
+            Process::Node(id) => self.nodes.get(id).map(|node| &node.maintenance_owner),
+            Process::Manager(address) => self.manager_maintenance_owners.get(address),
+            Process::Gateway(_) | Process::Mover(_) => None,
+        };
+        owner.map_or("", String::as_str)
+    }
+
     /// When the maintenance that was announced for this very process ends, or has ended.
     pub fn maintenance_until(&self, process: &Process) -> ClusterTime {
         let until = match process {

@@ -203,6 +203,11 @@ fn node_of(id: NodeId, new: &RegisterNode, known: Option<&Node>, now: ClusterTim
         mode: known.map_or(Mode::Open, |known| mode_after(known, new)),
         labels: known.map(|known| known.labels.clone()).unwrap_or_default(),
         maintenance_until: known.map_or(ClusterTime::ZERO, |known| known.maintenance_until),
+        maintenance_owner: known.map(|known| known.maintenance_owner.clone()).unwrap_or_default(),
+        disk_record: known
+            .filter(|known| known.disk == new.disk)
+            .map(|known| known.disk_record)
+            .unwrap_or_default(),
         absences: known.map_or(Absences::default(), |known| known.absences),
     };
     node.come_back(now);

@@ -362,7 +362,12 @@ fn announced_maintenance_does_not_count_as_absence() {
     let (at, until) = (state.time(), state.time().after(MINUTE * 30));
     apply(
         &mut state,
-        &Command::AnnounceMaintenance(AnnounceMaintenance { nodes: vec![NodeId(3)], at, until }),
+        &Command::AnnounceMaintenance(AnnounceMaintenance {
+            nodes: vec![NodeId(3)],
+            at,
+            until,
+            owner: String::new(),
+        }),
     )
     .unwrap();
     lose(&mut state, &[3]);
@@ -374,7 +379,12 @@ fn announced_maintenance_does_not_count_as_absence() {
     let at = state.time();
     apply(
         &mut state,
-        &Command::AnnounceMaintenance(AnnounceMaintenance { nodes: vec![NodeId(3)], at, until: at }),
+        &Command::AnnounceMaintenance(AnnounceMaintenance {
+            nodes: vec![NodeId(3)],
+            at,
+            until: at,
+            owner: String::new(),
+        }),
     )
     .unwrap();
     assert_eq!(plan_after(&state, 0, &all).outlook[&NodeId(3)], Outlook::Waits(MINUTE * 10));
@@ -383,7 +393,12 @@ fn announced_maintenance_does_not_count_as_absence() {
     let (at, nodes) = (state.time(), vec![NodeId(1), NodeId(2)]);
     apply(
         &mut state,
-        &Command::AnnounceMaintenance(AnnounceMaintenance { nodes, at, until: at.after(MINUTE * 30) }),
+        &Command::AnnounceMaintenance(AnnounceMaintenance {
+            nodes,
+            at,
+            until: at.after(MINUTE * 30),
+            owner: String::new(),
+        }),
     )
     .unwrap();
     lose(&mut state, &[1, 2]);

@@ -1,5 +1,6 @@
 //! Answers a gateway that compares the replicas, and takes its word that an extent is wrong (rules V1, V2).
 
+use super::damage::Site;
 use super::reads::PendingPlan;
 use super::snapshots::view;
 use super::{Fatal, Node, Output, ReadJob, refusal_or_fatal};
@@ -47,8 +48,11 @@ impl Node {
             return Ok(());
         }
         match self.engine.distrust(id, view, extent) {
-            Ok(_) => tracing::error!(replica = %id, %extent, snapshot = order.view.map(|id| id.0),
-                "an extent differs from the other copies, so this disk has probably dropped a write"),
+            Ok(_) => {
+                self.errors.damaged(Site { replica: id, snapshot: order.view, extent });
+                tracing::error!(replica = %id, %extent, snapshot = order.view.map(|id| id.0),
+                    "an extent differs from the other copies, so this disk has probably dropped a write");
+            }
             Err(error) => _ = refusal_or_fatal(error)?,
         }
         Ok(())

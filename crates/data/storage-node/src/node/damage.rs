@@ -226,6 +226,10 @@ impl Node {
             return;
         }
         self.counters.damage_found += 1;
+        // A loss that is on record came from a peer, or from damage that was found before.
+        if !matches!(self.own_info(site), Ok(Some(info)) if info.loss.is_some()) {
+            self.errors.damaged(site);
+        }
         let segment = self.replicas.get(&site.replica).map(|state| state.meta().segment).unwrap_or_default();
         let offset = site.extent.byte_offset();
         tracing::error!(volume = %segment.volume, segment = segment.index, offset, ?version, "{what}");
@@ -265,6 +269,7 @@ impl Node {
     pub(super) fn recall_damage(&mut self, site: Site) {
         if let Some(item) = self.listed(site) {
             item.is_certain = true;
+            self.errors.recall(site);
             tracing::warn!("{site} was found damaged before the restart");
         }
     }
@@ -367,6 +372,9 @@ impl Node {
         self.damages.ticked = now;
         self.damages.expire_reports(now);
         self.damages.due = false;
+        if self.damages.items.is_empty() {
+            self.errors.all_is_whole();
+        }
         for id in self.damages.idle_replicas() {
             // A resync also replaces what is listed, and an incomplete replica must not be repaired (rule S2).
             let Some(replica) = self.replicas.get(&id).filter(|replica| replica.meta().mixed.is_none())
@@ -421,7 +429,7 @@ impl Node {
             }
             Ok(ExtentOutcome::Damaged { rest, has_bad_sector }) => {
                 if has_bad_sector {
-                    self.disk_watch.read_failed();
+                    self.device_failed_read([site]);
                 }
                 let block = site.extent.first_block().0 + rest.loss.blocks.trailing_zeros();
                 self.confirm(site, rest.loss.blocks, |site| format!("block {block} in {site} is damaged"));
@@ -430,7 +438,7 @@ impl Node {
                 self.confirm(site, u16::MAX, |site| format!("the map entry of {site} is damaged"));
             }
             Err(Error::Io { .. }) => {
-                self.disk_watch.read_failed();
+                self.device_failed_read([site]);
                 self.confirm(site, u16::MAX, |site| format!("{site} cannot be read"));
             }
             Err(Error::UnknownReplica(_) | Error::UnknownSnapshot { .. } | Error::OutOfRange { .. }) => {

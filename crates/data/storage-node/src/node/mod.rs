@@ -15,6 +15,7 @@ mod credit;
 mod damage;
 mod disk_watch;
 mod effects;
+mod error_count;
 mod gateway;
 mod grants;
 mod held;
@@ -38,6 +39,7 @@ mod survey;
 mod sync_policy;
 mod ticks;
 mod uncached;
+mod unchecked;
 mod windows;
 mod work;
 
@@ -57,6 +59,7 @@ use credit::Session;
 use damage::Damages;
 use disk_watch::{DiskWatch, Lane};
 use effects::Effects;
+use error_count::ErrorCount;
 use held::HeldMessages;
 use pace::{Pace, Party};
 use pull::Pulls;
@@ -78,6 +81,7 @@ use stopwatch::{Moved, Stopwatch, Wait};
 use survey::SurveyPace;
 use sync_policy::SyncPolicy;
 use uncached::Then;
+use unchecked::Unchecked;
 use windows::Windows;
 use work::Work;
 
@@ -225,6 +229,7 @@ pub struct Node {
     windows: Windows,
     bypass: Bypass,
     damages: Damages,
+    errors: ErrorCount,
     scrubber: Scrubber,
     disk_watch: DiskWatch,
     /// Which snapshots of each replica the cluster managers want.
@@ -233,6 +238,8 @@ pub struct Node {
     lacking_room: HashMap<ReplicaId, u64>,
     /// Replicas that could not be created for lack of space.
     uncreated: Vec<Assignment>,
+    /// `None` until the managers have sent their list.
+    unchecked: Option<Unchecked>,
     sync_policy: SyncPolicy,
     pace: Pace,
     budget: Budget,
@@ -293,11 +300,13 @@ impl Node {
             windows: Windows::default(),
             bypass: Bypass::new(DirectReads::Never),
             damages: Damages::default(),
+            errors: ErrorCount::new(opened.had_failed),
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
             disk_watch,
             kept: HashMap::default(),
             lacking_room: HashMap::default(),
             uncreated: Vec::new(),
+            unchecked: None,
             sync_policy: SyncPolicy::new(),
             pace: Pace::default(),
             budget: Budget::default(),

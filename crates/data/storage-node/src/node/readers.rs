@@ -132,7 +132,7 @@ impl Node {
             Error::Io { .. } => {
                 tracing::error!(replica = %read.replica, offset, length, %error, "the device cannot read data");
                 self.counters.damaged += 1;
-                self.disk_watch.read_failed();
+                self.device_failed_read(extents(offset, length).map(|extent| site(read, extent)));
                 // Inspecting each extent will show which ones are damaged.
                 sites.inspect(|site| self.suspect(*site)).min()
             }

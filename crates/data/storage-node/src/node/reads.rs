@@ -338,7 +338,7 @@ impl Node {
             Error::Corrupt { .. } => self.find_damaged_entries(id, offset, length),
             Error::Io { .. } => {
                 tracing::error!(replica = %id, offset, length, %error, "the device cannot read data");
-                self.disk_watch.read_failed();
+                self.device_failed_read(extents(offset, length).map(|extent| Site::live(id, extent)));
                 // Inspecting each extent will show which ones are damaged.
                 extents(offset, length).for_each(|extent| self.suspect(Site::live(id, extent)));
                 extents(offset, length).next()
@@ -375,7 +375,7 @@ impl Node {
             }
             Ok(ExtentOutcome::Damaged { rest, has_bad_sector }) => {
                 if has_bad_sector {
-                    self.disk_watch.read_failed();
+                    self.device_failed_read([site]);
                 }
                 rest
             }
@@ -390,7 +390,7 @@ impl Node {
             Err(error @ Error::Io { .. }) => {
                 self.counters.damaged += 1;
                 tracing::error!(replica = %site.replica, extent = %site.extent, %error, "the device cannot read data");
-                self.disk_watch.read_failed();
+                self.device_failed_read([site]);
                 self.suspect(site);
                 return self.fetch_refused(session, fetch, Refusal::Disk);
             }

@@ -3,6 +3,7 @@
 
 use super::Node;
 use super::damage::Site;
+use quoin_api::v1::DiskErrors;
 use quoin_store::Scrub;
 use quoin_types::{ExtentIndex, Moment, ReplicaId, SnapshotId, mark};
 
@@ -25,6 +26,9 @@ pub struct ScrubProgress {
     /// Damage that is not repaired. Behind the position, only the next lap would find it again.
     #[prost(message, repeated, tag = "6")]
     damaged: Vec<DamagedExtent>,
+    /// The disk's errors since it was formatted, in case the managers have not heard of all.
+    #[prost(message, optional, tag = "7")]
+    errors: Option<DiskErrors>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -59,7 +63,8 @@ impl Node {
             snapshot: site.snapshot.map(|id| id.0),
             extent: site.extent.0,
         });
-        ScrubProgress { damaged: damaged.collect(), ..self.scrubber.progress.clone() }
+        let errors = Some(self.disk_errors()).filter(|errors| errors.count() > 0);
+        ScrubProgress { damaged: damaged.collect(), errors, ..self.scrubber.progress.clone() }
     }
 
     /// Continues the scrub of an earlier process, if anything is known about it. Call it before the first tick.
@@ -67,6 +72,7 @@ impl Node {
         // The clock may have been set back.
         let since_unix_ms = saved.as_ref().map_or(unix_ms, |saved| saved.since_unix_ms.min(unix_ms));
         let mut progress = ScrubProgress { since_unix_ms, ..saved.unwrap_or_default() };
+        self.errors.resume(progress.errors.take().unwrap_or_default());
         for DamagedExtent { replica, snapshot, extent } in std::mem::take(&mut progress.damaged) {
             let site = Site {
                 replica: ReplicaId(replica),

@@ -203,8 +203,13 @@ impl Engine {
         }
         let starts = StartLog::begin(&*dir, salt, last, count, boot, mark)?;
         let power_was_lost = starts.power_was_lost();
-        let mut opened =
-            Opened { start_count: count, crashed: !last.clean, power_was_lost, ..Opened::default() };
+        let mut opened = Opened {
+            start_count: count,
+            crashed: !last.clean,
+            power_was_lost,
+            had_failed: starts.had_failed,
+            ..Opened::default()
+        };
         if power_was_lost {
             let others = [DATA, pool::NAME, summary::NAMES[0], summary::NAMES[1]];
             drop_from_cache(&*dir, |name| name.starts_with("map.") || others.contains(&name))?;

@@ -21,6 +21,8 @@ pub(crate) struct StartLog {
     boot: BootId,
     /// The newer record in the file.
     last: Starts,
+    /// Whether the start before this one ended with a failure of the device.
+    pub(super) had_failed: bool,
 }
 
 impl StartLog {
@@ -40,7 +42,7 @@ impl StartLog {
         let is_record_lost = last.count + 1 < count;
         let has_lost_cache =
             is_record_lost || (!last.clean && (last.boot != boot || is_remounted || has_failed));
-        let mut this = Self { file, salt, boot, last };
+        let mut this = Self { file, salt, boot, last, had_failed: has_failed };
         // A2: another boot stays on record until the caller has noted what the loss means.
         let boot = if has_lost_cache { BootId(boot.0.map(|byte| !byte)) } else { boot };
         this.write(Starts { count, boot, mount, clean: false, mark, ..last })?;

@@ -40,7 +40,13 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     }
     let name = target(client, &args.node).await?;
     let for_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-    let request = AnnounceMaintenanceRequest { name, for_ms, force: args.force, exclusive: false };
+    let request = AnnounceMaintenanceRequest {
+        name,
+        for_ms,
+        force: args.force,
+        exclusive: false,
+        owner: String::new(),
+    };
     let timeout = args.wait.map_or(Duration::ZERO, time_limit);
     let start = Instant::now();
     let reply = wait_until(async || match client.ask(Cluster::announce_maintenance, request.clone()).await {

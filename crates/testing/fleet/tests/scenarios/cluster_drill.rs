@@ -297,6 +297,7 @@ fn of_two_drills_only_one_gets_a_machine() {
         for_ms: 60_000,
         force: false,
         exclusive: true,
+        owner: String::new(),
     };
     fleet.managers.request(Request::AnnounceMaintenance(request.clone()));
     assert_eq!(fleet.call(request.clone()).unwrap_err().code, "maintenance_taken");

@@ -8,7 +8,13 @@ const THREE: Layout = Layout { nodes: 3, gateways: 1, volumes: 2, attached: 1, .
 
 fn request(node: u64, time: Duration, force: bool) -> Request {
     let (name, for_ms) = (format!("node-{node}"), time.as_millis() as u64);
-    Request::AnnounceMaintenance(v1::AnnounceMaintenanceRequest { name, for_ms, force, exclusive: false })
+    Request::AnnounceMaintenance(v1::AnnounceMaintenanceRequest {
+        name,
+        for_ms,
+        force,
+        exclusive: false,
+        owner: String::new(),
+    })
 }
 
 pub(crate) fn announce(fleet: &mut Fleet, node: u64) -> Result<(), String> {

@@ -44,6 +44,7 @@ fn nothing_is_rebuilt_during_announced_maintenance() {
             for_ms: 30 * 60_000,
             force: false,
             exclusive: false,
+            owner: String::new(),
         })
     };
     fleet.ask(&announce("node-1")).unwrap();

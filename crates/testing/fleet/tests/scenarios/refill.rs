@@ -60,6 +60,7 @@ fn nobody_is_told_to_pull_a_disk_while_another_machine_is_in_maintenance() {
         for_ms: 60_000,
         force: true,
         exclusive: false,
+        owner: String::new(),
     };
     fleet.ask(&Request::AnnounceMaintenance(asked)).unwrap();
     assert!(!drain_of(&fleet, 0).refillable());

@@ -282,7 +282,13 @@ fn a_pair_goes_on_alone_soon_after_its_gateway_misses_a_copy() {
         if is_in_maintenance {
             let name = "node-1".to_owned();
             fleet
-                .call(v1::AnnounceMaintenanceRequest { name, for_ms: 60_000, force: true, exclusive: false })
+                .call(v1::AnnounceMaintenanceRequest {
+                    name,
+                    for_ms: 60_000,
+                    force: true,
+                    exclusive: false,
+                    owner: String::new(),
+                })
                 .unwrap();
         }
         fleet.gateways[0].cut_off_from.insert(1);

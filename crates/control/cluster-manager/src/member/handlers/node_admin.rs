@@ -7,7 +7,7 @@ use crate::stopping::Stopping;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    AnnounceMaintenance, AnnounceManagerMaintenance, LabelNode, RemoveNode, SetNodeMode,
+    AnnounceMaintenance, AnnounceManagerMaintenance, ClearDiskErrors, LabelNode, RemoveNode, SetNodeMode,
 };
 use quoin_cluster::{ClusterTime, Command, Feature, Mode, Node, Outcome, Process, Refusal, rules};
 use quoin_types::NodeId;
@@ -71,12 +71,29 @@ pub(crate) fn label(request: &v1::LabelNodeRequest, cx: &mut Context<'_>) -> Nex
     cx.change(plan, changed_node)
 }
 
+/// Clears the record of a node's disk.
+pub(crate) fn clear_disk_errors(
+    request: &v1::ClearDiskErrorsRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::Node> {
+    let plan = |cx: &mut Context<'_>| {
+        let node = node_called(cx.state, &request.name)?;
+        Ok(Step::propose(ClearDiskErrors {
+            node: node.id,
+            disk: node.disk,
+            lifetime: cx.live.disk_errors(node),
+        }))
+    };
+    cx.change(plan, changed_node)
+}
+
 /// Announces the maintenance of a machine.
 pub(crate) fn announce_maintenance(
     request: &v1::AnnounceMaintenanceRequest,
     cx: &mut Context<'_>,
 ) -> Next<v1::AnnounceMaintenanceReply> {
-    if matches!(cx.trigger, Trigger::Applied(_)) {
+    rules::check_text(&request.owner, "owner")?;
+    if matches!(cx.trigger, Trigger::Applied(_)) && !may_change_nothing(request) {
         let processes = Leaving::called(&request.name, cx)?.processes();
         cx.live.maintenance_decided(&processes);
     }
@@ -88,6 +105,11 @@ pub(crate) fn announce_maintenance(
             Ok(v1::AnnounceMaintenanceReply { nodes: nodes.collect() })
         },
     )
+}
+
+/// An owner's end leaves the maintenance of others alone, and so also one that is only proposed yet.
+fn may_change_nothing(request: &v1::AnnounceMaintenanceRequest) -> bool {
+    request.for_ms == 0 && !request.owner.is_empty()
 }
 
 fn plan_maintenance(
@@ -119,10 +141,14 @@ fn plan_maintenance(
         return Err(Refused::precondition("maintenance_unsafe", why, hint));
     }
     let at = cx.live.now();
-    let command = leaving.command(&request.name, at, at.after(length));
+    let owner =
+        if cx.state.supports(Feature::MaintenanceOwners) { request.owner.clone() } else { String::new() };
+    let command = leaving.command(&request.name, owner, at, at.after(length));
     // The leader notes the maintenance before it proposes it, so the command must not be refused for its format.
     cx.require(command.needs())?;
-    cx.live.proposing_maintenance(&processes, at.after(length));
+    if !may_change_nothing(request) {
+        cx.live.proposing_maintenance(&processes, at.after(length));
+    }
     Ok(Step::Propose(command))
 }
 
@@ -166,11 +192,13 @@ impl Leaving {
         stopping.harms_volumes(|_| true).or_else(|| stopping.stalls_managers(&self.managers, &voters))
     }
 
-    fn command(self, name: &str, at: ClusterTime, until: ClusterTime) -> Command {
+    fn command(self, name: &str, owner: String, at: ClusterTime, until: ClusterTime) -> Command {
         let Self { nodes, managers } = self;
         match nodes.is_empty() {
-            true => AnnounceManagerMaintenance { machine: name.to_owned(), managers, at, until }.into(),
-            false => AnnounceMaintenance { nodes: nodes.into_iter().collect(), at, until }.into(),
+            true => {
+                AnnounceManagerMaintenance { machine: name.to_owned(), managers, at, until, owner }.into()
+            }
+            false => AnnounceMaintenance { nodes: nodes.into_iter().collect(), at, until, owner }.into(),
         }
     }
 }

@@ -175,14 +175,17 @@ fn registered(
         replica_limit: request.replica_limit.clone(),
         knows_readers: request.knows_readers,
         knows_encryption: request.knows_encryption,
+        disk_errors: Some(v1::DiskErrors::default()),
+        more_unchecked: true,
         ..NodeReport::default()
     };
     record_report(id, disk_id(&request.disk)?, request.start_count, report, cx);
-    Ok(Step::Answer(reply(this, id)))
+    let disk_errors = cx.state.nodes().get(&id).map(|node| cx.live.disk_errors(node));
+    Ok(Step::Answer(v1::RegisterNodeReply { disk_errors, ..reply(this, id) }))
 }
 
 fn reply(cluster_id: ClusterId, node: NodeId) -> v1::RegisterNodeReply {
-    v1::RegisterNodeReply { cluster_id: cluster_id.0.to_vec(), node: node.0 }
+    v1::RegisterNodeReply { cluster_id: cluster_id.0.to_vec(), node: node.0, disk_errors: None }
 }
 
 /// Whether a registration only repeats what is known, from the same process.
@@ -222,6 +225,8 @@ fn register_command(
 
 /// The most ranges of lacking blocks that are kept for a node. An honest one sends fewer.
 const LACKING_MAX: usize = 1024;
+/// The same for volumes with unchecked copies.
+const UNCHECKED_MAX: usize = 8192;
 
 /// A node's last heartbeat is answered when the state says that it has left. So once the node has the answer, no later
 /// leader places anything on it.
@@ -240,7 +245,10 @@ pub(crate) fn heartbeat(
             damaged_extents: request.damaged_extents,
             damaged_volumes: request.damaged_volumes.clone(),
             lacking: request.lacking.iter().take(LACKING_MAX).copied().collect(),
+            disk_errors: request.disk_errors,
             lacks_more: request.lacks_more,
+            unchecked: request.unchecked.iter().take(UNCHECKED_MAX).copied().map(VolumeId).collect(),
+            more_unchecked: request.more_unchecked || request.unchecked.len() > UNCHECKED_MAX,
             scrub_interval: request.scrub_interval_ms.map(Duration::from_millis),
             knows_losses: request.knows_losses,
             filesystem_full: request.filesystem_full,

@@ -32,6 +32,7 @@ fn nodes(t: &mut Trial) {
     let name = &format!("node-{}", t.away.min(t.servers));
     t.ok(request!(ListNodesRequest));
     t.ok(request!(GetNodeRequest, name: name));
+    t.ok(request!(ClearDiskErrorsRequest, name: name));
     t.ok(request!(LabelNodeRequest, name: name, set: [("rack".to_owned(), "1".to_owned())]));
     for mode in [v1::NodeMode::Cordoned, v1::NodeMode::Open] {
         t.ok(request!(SetNodeModeRequest, name: name, mode: mode));
