@@ -178,6 +178,7 @@ impl NodeWatch {
             volume: volume.id.0,
             segment: segment.index,
             generation: generation.0,
+            epoch: volume.epoch.0,
             segment_bytes: volume.segment_bytes,
             state: replica.state.to_message(),
             snapshots: volume.snapshots.iter().map(|snapshot| snapshot.id.0).collect(),

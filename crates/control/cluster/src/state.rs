@@ -307,7 +307,7 @@ impl State {
         gateways.flat_map(|(gateway, at)| at.processes.keys().map(move |process| (gateway, *process)))
     }
 
-    /// The gateways that have attached or published volumes.
+    /// The gateways that have attached or published volumes, or stranded clients.
     pub fn gateways(&self) -> BTreeSet<&GatewayId> {
         let attached = self.attached_processes().map(|(gateway, _)| gateway);
         attached.chain(self.index.published.keys()).chain(self.stranded.keys()).collect()

@@ -230,6 +230,7 @@ async fn run_local(
     if tokio::time::timeout(THAW_MAX, thawed).await.is_err() {
         tracing::warn!("a filesystem may stay frozen until the next gateway serves its disk");
     }
+    let in_use = manager::volumes_in_use(&gateway).await;
     shards.tell_all(|shell| {
         shell.shutdown.cancel();
         shell.event(Core::lift_limits);
@@ -249,7 +250,7 @@ async fn run_local(
         // A goodbye would tell the managers that nothing is served any more.
         return Ok(());
     }
-    manager::say_goodbye(&shell).await;
+    manager::say_goodbye(&shell, &in_use).await;
     Ok(())
 }
 

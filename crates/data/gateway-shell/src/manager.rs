@@ -219,9 +219,21 @@ async fn heartbeats(gateway: Rc<Gateway>) {
     }
 }
 
+/// The volumes that have clients. A shard that hangs must not keep the gateway from stopping.
+pub(super) async fn volumes_in_use(Gateway { shards, .. }: &Gateway) -> Vec<VolumeId> {
+    let of_shard =
+        |shell: &Rc<Shell>| look(shell, |control, _, _, clients, _| control.volumes_in_use(clients)).0;
+    let deadline = tokio::time::Instant::now() + GOODBYE_MAX;
+    let mut in_use = Vec::new();
+    for answer in shards.all().map(|shard| shards.ask(shard, of_shard)).collect::<Vec<_>>() {
+        in_use.extend(tokio::time::timeout_at(deadline, answer).await.unwrap_or_default());
+    }
+    in_use
+}
+
 /// Reports that the gateway stops, which frees its name. It stops even if that fails.
-pub(super) async fn say_goodbye(shell: &Shell) {
-    let last = with_host(shell.control.borrow().goodbye(&shell.core.borrow()));
+pub(super) async fn say_goodbye(shell: &Shell, in_use: &[VolumeId]) {
+    let last = with_host(shell.control.borrow().goodbye(&shell.core.borrow(), in_use));
     let call = shell.managers.heartbeat(GOODBYE_MAX, async |mut client| {
         Ok(client.gateway_heartbeat(last.clone()).await?.into_inner())
     });

@@ -161,6 +161,7 @@ pub fn attachment_report(report: &VolumeReport) -> v1::AttachmentReport {
         held_back_ms: report.held_back.map_or(0, |held| held.time.as_millis() as u64),
         at_limit: report.held_back.is_some_and(|held| held.lately),
         available: report.available,
+        waiting_ms: report.waiting.as_millis() as u64,
         exclusive: report.exclusive,
         detail: report.detail.clone(),
         replicas: report.replicas.iter().map(replica_report).collect(),
@@ -232,10 +233,7 @@ fn replica_report(status: &ReplicaStatus) -> v1::ReplicaReport {
             report.set_health(v1::ReplicaHealth::Missing);
             report.detail = fault.to_string();
         }
-        VoterHealth::Missing => {
-            report.set_health(v1::ReplicaHealth::Missing);
-            report.detail = format!("{} cannot be reached by the gateway", status.node);
-        }
+        VoterHealth::Missing => report.set_health(v1::ReplicaHealth::Missing),
         VoterHealth::Failed(reason) => {
             report.set_health(v1::ReplicaHealth::Failed);
             report.detail.clone_from(reason);

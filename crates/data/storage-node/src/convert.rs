@@ -2,7 +2,7 @@
 
 use crate::node::{Assignment, KeptSnapshots, Wanted};
 use quoin_api::v1::{ReplicaAssignments, ReplicaState};
-use quoin_types::{Generation, ReplicaId, SegmentId, SnapshotId, VolumeId};
+use quoin_types::{Epoch, Generation, ReplicaId, SegmentId, SnapshotId, VolumeId};
 
 /// The replicas that belong on a disk. Entries without a known state are left out.
 pub fn assignments(assignments: &ReplicaAssignments) -> Vec<Assignment> {
@@ -20,6 +20,7 @@ pub fn assignments(assignments: &ReplicaAssignments) -> Vec<Assignment> {
                 replica: ReplicaId(assignment.replica),
                 segment: SegmentId { volume: VolumeId(assignment.volume), index: assignment.segment },
                 generation: Generation(assignment.generation),
+                epoch: Epoch(assignment.epoch),
                 segment_bytes: assignment.segment_bytes,
                 wanted,
                 snapshots: KeptSnapshots {

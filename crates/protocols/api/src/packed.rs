@@ -50,13 +50,9 @@ fn state_of(report: &ReplicaReport) -> Option<PackedState> {
         (ReplicaHealth::InSync, true) => Some(PackedState::Whole),
         (ReplicaHealth::InSync, false) => Some(PackedState::InSync),
         // Any other cause has to reach the managers.
-        (ReplicaHealth::Missing, false) if is_unreachable(&report.detail) => Some(PackedState::Missing),
+        (ReplicaHealth::Missing, false) if report.detail.is_empty() => Some(PackedState::Missing),
         _ => None,
     }
-}
-
-fn is_unreachable(detail: &str) -> bool {
-    detail.is_empty() || detail.ends_with("cannot be reached by the gateway")
 }
 
 /// The replicas of a packed report, ready to be looked up.
@@ -150,7 +146,7 @@ mod tests {
             ..ReplicaReport::default()
         };
         let hangs = missing(2, "its disk hangs on reads");
-        let replicas = vec![missing(1, "node-1 cannot be reached by the gateway"), hangs.clone()];
+        let replicas = vec![missing(1, ""), hangs.clone()];
         assert_eq!(AttachmentReport { replicas, ..AttachmentReport::default() }.packed().replicas, [hangs]);
     }
 }

@@ -414,7 +414,7 @@ impl Served {
                 }
             });
             let (health, detail) = if obstacles.closed.contains(node) {
-                (ReplicaHealth::Missing, format!("node-{node} cannot be reached by the gateway"))
+                (ReplicaHealth::Missing, String::new())
             } else if obstacles.hung.contains(node) {
                 (ReplicaHealth::Missing, "its disk does not answer".to_owned())
             } else if self.wiped.contains(replica) {

@@ -274,6 +274,8 @@ impl Node {
             for (known, fresh) in self.whole.replicas.iter().zip(&mut fresh.replicas) {
                 assert!(known.snapshots.iter().all(|snapshot| *snapshot <= known.snapshots_to), "{known:?}");
                 fresh.snapshots_to = fresh.snapshots_to.min(known.snapshots_to);
+                // Nor is a new epoch news.
+                fresh.epoch = fresh.epoch.min(known.epoch);
             }
             assert_eq!(self.whole, fresh);
         }

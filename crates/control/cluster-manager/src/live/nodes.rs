@@ -1,7 +1,7 @@
 //! What storage nodes reported recently. Reports are kept by start, so that nothing is concluded from an earlier one.
 
 use super::{Live, Presence};
-use quoin_api::v1::{FilesystemRoom, LackingBlocks, ReplicaLimit};
+use quoin_api::v1::{DiskErrors, DiskRecord, FilesystemRoom, LackingBlocks, ReplicaLimit};
 use quoin_cluster::planner::sizes::{CopySize, Sizes};
 use quoin_cluster::space::Space;
 use quoin_cluster::{Cause, ClusterTime, Node};

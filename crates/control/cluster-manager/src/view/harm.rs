@@ -40,6 +40,20 @@ impl Harm {
 }
 
 impl View<'_> {
+    /// Whether a copy is known to have all of a volume's writes: its gateway says so, or it was left complete and nothing
+    /// has happened to it since.
+    pub(crate) fn is_good(&self, volume: &Volume, copy: &v1::Replica) -> bool {
+        match copy.health() {
+            v1::ReplicaHealth::Unknown => {
+                volume.attachment.is_none()
+                    && !volume.dirty
+                    && copy.state() == v1::ReplicaState::Ready
+                    && !self.is_doubted_by(volume, NodeId(copy.node))
+            }
+            health => health == v1::ReplicaHealth::InSync,
+        }
+    }
+
     /// C3: whether one of two copies can continue alone, whichever machine goes. A majority of the managers must agree
     /// to that, and one of them may be on that machine.
     pub(crate) fn can_continue_alone(&self, volume: &Volume) -> bool {

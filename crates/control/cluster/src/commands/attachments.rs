@@ -244,6 +244,7 @@ impl ForceDetach {
             }
         }
         if self.forget {
+            state.stranded.remove(gateway);
             let text =
                 format!("an operator removed gateway {gateway}; volumes detached: {}", self.epochs.len());
             state.record("gateway_forgotten", &gateway.0, text);

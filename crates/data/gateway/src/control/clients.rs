@@ -37,10 +37,14 @@ impl Clients {
         Self { nbd_connections, iscsi, named: named.collect() }
     }
 
+    pub(super) fn count(&self) -> u32 {
+        self.nbd_connections + self.iscsi.clients
+    }
+
     /// Adds them to their volume's report.
     pub(super) fn add_to(self, report: v1::AttachmentReport, serves_iscsi: bool) -> v1::AttachmentReport {
         v1::AttachmentReport {
-            clients: self.nbd_connections + self.iscsi.clients,
+            clients: self.count(),
             iscsi: serves_iscsi.then(|| self.iscsi.into()),
             client_list: self.named,
             ..report

@@ -224,9 +224,15 @@ impl Control {
         }
     }
 
-    /// The last heartbeat, which frees the gateway's name.
-    pub fn goodbye(&self, core: &Core) -> v1::GatewayHeartbeatRequest {
-        v1::GatewayHeartbeatRequest { leaving: true, ..self.introduce(core) }
+    /// The volumes that have clients. Ask each shard before the gateway closes their connections to stop.
+    pub fn volumes_in_use(&self, clients_of: &dyn Fn(VolumeId) -> Clients) -> Vec<VolumeId> {
+        self.all_attached().map(|volume| volume.id).filter(|id| clients_of(*id).count() > 0).collect()
+    }
+
+    /// The last heartbeat, which frees the gateway's name. `in_use` comes from [`Control::volumes_in_use`].
+    pub fn goodbye(&self, core: &Core, in_use: &[VolumeId]) -> v1::GatewayHeartbeatRequest {
+        let stranded = in_use.iter().map(|id| id.0).collect();
+        v1::GatewayHeartbeatRequest { leaving: true, stranded, ..self.introduce(core) }
     }
 
     fn introduce(&self, core: &Core) -> v1::GatewayHeartbeatRequest {

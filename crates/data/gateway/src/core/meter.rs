@@ -30,7 +30,7 @@ pub(super) struct Arrival {
     bytes: u64,
     pub(super) arrived: Moment,
     /// When the volume's limits let it begin.
-    begun: Moment,
+    pub(super) begun: Moment,
 }
 
 impl Arrival {

@@ -4,6 +4,7 @@ use super::{ComparisonReport, FillReport, FreezeReport, HeldBack, Pause, Reached
 use quoin_replication::writer::{Statistics, VoterHealth};
 use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId, VolumeId};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The state of an attached volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,6 +17,9 @@ pub struct VolumeReport {
     pub lossy: bool,
     /// Whether every segment has a majority.
     pub available: bool,
+    /// How long its oldest request has waited since the volume's limits let it begin. Those that begin piece by piece may
+    /// rightly take long, and are left out.
+    pub waiting: Duration,
     /// How much its limits have held clients back; `None` if it has none.
     pub held_back: Option<HeldBack>,
     /// For a steward or a turn: whether no earlier attachment can read or write any more (rules P2, T7).

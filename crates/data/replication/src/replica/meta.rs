@@ -28,6 +28,9 @@ pub struct ReplicaMeta {
     pub rest: Option<Box<Rest>>,
     /// Whether it may have lost accepted writes in a loss of power (rule A2).
     pub shaken: bool,
+    /// Whether the holder of the promise has given it back. This is stored after all writes that were acknowledged, so a
+    /// replica that finds it after a loss of power has lost none (rule A2). Older versions drop it with their first promise.
+    pub released: bool,
 }
 
 /// Why bytes could not be decoded as a replica's state.
@@ -61,8 +64,9 @@ impl ReplicaMeta {
         out.put_u8(u8::from(self.mixed.is_some()));
         out.put_u64_le(mixed.epoch.0);
         out.put_u64_le(mixed.seq.0);
-        // Versions up to 0.3.0 have the end of their last round here.
-        out.put_bytes(0, 9);
+        // Versions up to 0.3.0 have the end of their last round in these nine bytes, and no seq reaches the last one.
+        out.put_bytes(0, 8);
+        out.put_u8(u8::from(self.released));
         put_history(&mut out, &self.history);
         if let Some(rest) = &self.rest {
             rest.encode(&mut out);
@@ -97,7 +101,8 @@ impl ReplicaMeta {
         let point =
             Point { epoch: Epoch(input.try_get_u64_le().ok()?), seq: Seq(input.try_get_u64_le().ok()?) };
         let has_pulled = input.try_get_u8().ok()? != 0;
-        let pulled = Seq(input.try_get_u64_le().ok()?);
+        let pulled = Seq(input.try_get_uint_le(7).ok()?);
+        let released = input.try_get_u8().ok()? != 0;
         let history = get_history(input)?;
         let rest = if input.has_remaining() {
             Some(Rest::decode(input)?)
@@ -113,6 +118,7 @@ impl ReplicaMeta {
             mixed: is_mixed.then_some(point),
             rest: rest.map(Box::new),
             shaken,
+            released,
         })
     }
 }
@@ -156,7 +162,7 @@ mod tests {
         #[test]
         fn decoding_reverses_encoding(
             numbers in any::<[u64; 7]>(), index in any::<u32>(), instance in any::<[u8; 16]>(),
-            flags in any::<[bool; 3]>(), starts in proptest::collection::vec(any::<(u64, u64)>(), 0..9),
+            flags in any::<[bool; 4]>(), starts in proptest::collection::vec(any::<(u64, u64)>(), 0..9),
         ) {
             let meta = ReplicaMeta {
                 segment: SegmentId { volume: VolumeId(numbers[0]), index },
@@ -166,6 +172,7 @@ mod tests {
                 mixed: flags[0].then_some(Point { epoch: Epoch(numbers[3]), seq: Seq(numbers[4]) }),
                 rest: flags[1].then(|| Box::new(Rest::at(&[], Seq(numbers[5])))),
                 shaken: flags[2],
+                released: flags[3],
             };
             let bytes = meta.encode();
             prop_assert_eq!(ReplicaMeta::decode(&bytes), Ok(meta));

@@ -63,14 +63,12 @@ enum Role {
 pub struct Replica {
     id: ReplicaId,
     /// Invariants: it has no epoch above the promised one (A1). Only a mixed replica has a remainder (S5), and only
-    /// one that has promised something is shaken (A2).
+    /// one that has promised something and was not released is shaken (A2).
     meta: ReplicaMeta,
     /// Invariants: a member is unmixed and has reached the start of the promised epoch (S2). A replica that resyncs is
     /// mixed (A3). Both were opened by a session (W1).
     role: Role,
     session: Option<SessionId>,
-    /// Whether that session has given its lease back, and will send nothing more.
-    released: bool,
     leases: Leases,
     /// The last write appended to the journal's batch.
     appended: Seq,
@@ -87,7 +85,6 @@ impl Replica {
             meta,
             role: Role::Idle,
             session: None,
-            released: false,
             leases: Leases::none(),
             appended: Seq::ZERO,
             durable: Seq::ZERO,
@@ -105,7 +102,8 @@ impl Replica {
         now: Moment,
         timing: Timing,
     ) -> (Self, Option<Persist>) {
-        let newly_shaken = power_was_lost && !meta.shaken && meta.promise.epoch != Epoch::ZERO;
+        let was_in_use = meta.promise.epoch != Epoch::ZERO && !meta.released;
+        let newly_shaken = power_was_lost && was_in_use && !meta.shaken;
         meta.shaken |= newly_shaken;
         let persist = newly_shaken.then(|| Persist { meta: meta.clone(), position: None });
         let replica = Self {
@@ -113,7 +111,6 @@ impl Replica {
             meta,
             role: Role::Idle,
             session: None,
-            released: false,
             // R2: after a process start, assume that a full lease was granted.
             leases: Leases::assumed(now + timing.lease_granted()),
             appended: position,
@@ -135,7 +132,7 @@ impl Replica {
 
     /// The session that opened it last, unless that session has released it.
     pub fn session(&self) -> Option<SessionId> {
-        self.session.filter(|_| !self.released)
+        self.session.filter(|_| !self.meta.released)
     }
 
     /// The last write appended.
@@ -182,7 +179,8 @@ impl Replica {
         }
         self.meta.promise = LeaseHolder { instance: open.instance, epoch: open.epoch };
         self.meta.generation = open.generation;
-        (self.session, self.released) = (Some(session), false);
+        self.meta.released = false;
+        self.session = Some(session);
         let in_history = end_point(&self.meta.history, self.appended).epoch == open.epoch;
         self.role = if in_history && self.meta.mixed.is_none() { Role::Member } else { Role::Idle };
         Ok(self.persist(None))
@@ -352,12 +350,14 @@ impl Replica {
     }
 
     /// R2: ends a lease that was given back. If the holder is the one that opened the replica last, its session will
-    /// send nothing more, and is returned.
-    pub fn release(&mut self, session: SessionId, holder: LeaseHolder) -> Option<SessionId> {
+    /// send nothing more. Then this returns the state to persist (A2).
+    pub fn release(&mut self, session: SessionId, holder: LeaseHolder) -> Option<Persist> {
         self.leases.void(holder);
-        let former = self.session().filter(|opened_by| *opened_by == session && self.meta.promise == holder);
-        self.released |= former.is_some();
-        former
+        if self.session() != Some(session) || self.meta.promise != holder {
+            return None;
+        }
+        self.meta.released = true;
+        Some(self.persist(None))
     }
 
     /// A2: everything was sent again, so the replica is no longer shaken. Returns the state to persist if it was.

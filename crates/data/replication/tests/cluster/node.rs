@@ -162,7 +162,9 @@ impl Node {
             }
             Message::Heartbeat(heartbeat) => self.on_heartbeat(session, &heartbeat, now),
             Message::Release(release) => {
-                self.replica.release(session, release.holder);
+                if let Some(persist) = self.replica.release(session, release.holder) {
+                    self.store.append(Record::Meta(persist));
+                }
             }
             Message::Resync(order) => self.on_resync(session, order),
             Message::Repair(_) => {}

@@ -58,9 +58,10 @@ impl Node {
                 let instance = self.instance_of(session);
                 if let Some(replica) = self.replicas.get_mut(&release.replica)
                     && instance == Some(release.holder.instance)
+                    && let Some(persist) = replica.release(session, release.holder)
                 {
-                    let former = replica.release(session, release.holder);
-                    self.replica_released(former);
+                    self.persist(release.replica, &persist)?;
+                    self.replica_released(Some(session));
                 }
                 Ok(())
             }

@@ -5,7 +5,7 @@ use super::snapshots::KeptSnapshots;
 use super::{Fatal, Node, Output};
 use quoin_replication::replica::{Replica, ReplicaMeta};
 use quoin_types::collections::HashSet;
-use quoin_types::{Generation, Moment, ReplicaId, SegmentId};
+use quoin_types::{Epoch, Generation, Moment, ReplicaId, SegmentId};
 use std::collections::BTreeSet;
 
 /// What the cluster managers want for one replica on this disk.
@@ -17,6 +17,8 @@ pub struct Assignment {
     pub segment: SegmentId,
     /// The generation of the segment's configuration.
     pub generation: Generation,
+    /// An epoch that the volume has reached.
+    pub epoch: Epoch,
     /// The size of the volume's segments, in bytes.
     pub segment_bytes: u64,
     /// What to do with the replica.
@@ -49,6 +51,7 @@ impl Node {
     /// The disk failed.
     pub fn on_assignments(&mut self, assignments: &[Assignment], now: Moment) -> Result<(), Fatal> {
         self.uncreated.clear();
+        self.find_unchecked(assignments);
         for assignment in assignments {
             let id = assignment.replica;
             if assignment.wanted != Wanted::Dropped {

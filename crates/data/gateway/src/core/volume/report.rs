@@ -28,11 +28,13 @@ impl Volume {
             .segments
             .iter()
             .map(|segment| SegmentStatus { generation: segment.generation(), settled: segment.is_settled() });
+        let begun = self.requests.open.values().filter(|open| !open.is_long).map(|open| open.arrival.begun);
         VolumeReport {
             volume: self.spec.id,
             epoch: self.attachment.epoch,
             lossy: self.segments.iter().any(Segment::is_lossy),
             available: self.segments.iter().all(Segment::is_available),
+            waiting: begun.min().map_or(Duration::ZERO, |first| self.meter.now.since(first)),
             exclusive: self.exclusive,
             held_back: self.throttle.held_back(),
             detail: self.detail(),

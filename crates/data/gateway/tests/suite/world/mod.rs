@@ -191,6 +191,7 @@ impl World {
     fn assign(&mut self, index: usize, wanted: Wanted) {
         let assignments: Vec<Assignment> = (0..self.spec.segments.len() as u32)
             .map(|segment| Assignment {
+                epoch: Epoch::ZERO,
                 replica: self.spec.segments[segment as usize].1[index].replica,
                 segment: SegmentId { volume: self.spec.id, index: segment },
                 generation: Generation(1),
