@@ -3,7 +3,9 @@
 //! Storage nodes are grouped exactly as placement groups them. Another process belongs to the machine whose id it
 //! reports. That is not always enough: it may lack the setting that the nodes beside it have, be too old to report an
 //! id, or not have started since the last boot. Then its host name or address decides, if just one machine with storage
-//! nodes has it.
+//! nodes has it. Where a doubt remains, [`Machines::may_stop_with`] assumes the worst.
+//!
+//! The status, maintenance, shutdowns and forecasts all ask here, and drills read the answer in the status.
 
 use crate::live::Live;
 use crate::view::View;
@@ -18,6 +20,8 @@ pub(crate) struct Machine {
     /// For people, and unique.
     pub(crate) name: String,
     pub(crate) id: String,
+    /// The host names that its processes report. In containers, each may have its own.
+    pub(crate) hosts: BTreeSet<String>,
     pub(crate) processes: Vec<Process>,
 }
 
@@ -43,6 +47,8 @@ pub(crate) struct Machines {
     /// By name.
     all: Vec<Machine>,
     index: BTreeMap<Process, usize>,
+    /// The storage nodes by the hosts in their addresses, and by the ids of their machines.
+    nodes_at: BTreeMap<String, BTreeSet<NodeId>>,
 }
 
 impl Machines {
@@ -58,12 +64,23 @@ impl Machines {
     fn from_reports(state: &State, live: &Live) -> Self {
         let clues: Vec<Clues> =
             live.processes(state).into_iter().map(|process| Clues::of(state, live, process)).collect();
-        let all = name_all(&group(&clues));
+        Self::from_clues(&clues)
+    }
+
+    fn from_clues(clues: &[Clues]) -> Self {
+        let all = name_all(&group(clues));
         let mut index = BTreeMap::new();
         for (at, machine) in all.iter().enumerate() {
             index.extend(machine.processes.iter().map(|process| (process.clone(), at)));
         }
-        Self { all, index }
+        let mut nodes_at: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
+        for one in clues {
+            let Process::Node(id) = one.process else { continue };
+            for alias in [&one.address, &one.host.machine] {
+                nodes_at.entry(alias.clone()).or_default().insert(id);
+            }
+        }
+        Self { all, index, nodes_at }
     }
 
     pub(crate) fn all(&self) -> &[Machine] {
@@ -72,6 +89,26 @@ impl Machines {
 
     pub(crate) fn of(&self, process: &Process) -> Option<&Machine> {
         self.index.get(process).map(|at| &self.all[*at])
+    }
+
+    /// The machine with this id or name, or else the only one with this host name.
+    pub(crate) fn called(&self, name: &str) -> Option<&Machine> {
+        let all = || self.all.iter();
+        let mut hosts = all().filter(|machine| machine.hosts.contains(name));
+        let exact =
+            all().find(|machine| machine.id == name).or_else(|| all().find(|machine| machine.name == name));
+        exact.or_else(|| hosts.next().filter(|_| hosts.next().is_none()))
+    }
+
+    /// Whether the manager with this address shares a machine with one of these nodes, or might.
+    pub(crate) fn may_stop_with(&self, manager: &str, nodes: &BTreeSet<NodeId>) -> bool {
+        match self.of(&Process::Manager(manager.to_owned())) {
+            Some(machine) if machine.nodes().next().is_some() => {
+                machine.nodes().any(|node| nodes.contains(&node))
+            }
+            // Its address may belong to several machines, or its setting may differ from that of the nodes beside it.
+            _ => self.nodes_at.get(host_of(manager)).is_some_and(|near| !near.is_disjoint(nodes)),
+        }
     }
 
     /// The name of a process's machine; empty if the process is unknown.
@@ -179,6 +216,11 @@ fn name_all(groups: &BTreeMap<&str, Vec<&Clues>>) -> Vec<Machine> {
         all.push(Machine {
             name: if is_clear { name.to_owned() } else { format!("{name} ({})", members[0].title) },
             id: id.to_owned(),
+            hosts: members
+                .iter()
+                .map(|member| member.host.name.clone())
+                .filter(|name| !name.is_empty())
+                .collect(),
             processes: members.iter().map(|member| member.process.clone()).collect(),
         });
     }
@@ -243,6 +285,26 @@ mod tests {
         assert_eq!(place(&boot(9), "host-1", "manager.example").1, [1], "it has not started since the boot");
         assert_eq!(place(&boot(2), "host-2", "manager.example").1, [2], "only the node has the setting");
         assert_eq!(place("", "", "192.0.2.3").1, [3], "an older version");
+    }
+
+    #[test]
+    fn a_manager_may_stop_with_the_nodes_at_its_address_unless_it_is_known_to_be_elsewhere() {
+        let stops_with = |machine: &str| {
+            let manager =
+                Clues { process: Process::Manager("192.0.2.1:7400".into()), ..node(1, machine, "") };
+            let machines = Machines::from_clues(&[node(1, "shelf-1", ""), node(2, "shelf-2", ""), manager]);
+            [1, 2].map(|node| machines.may_stop_with("192.0.2.1:7400", &[NodeId(node)].into()))
+        };
+        assert_eq!(stops_with("shelf-9"), [true, false]);
+        assert_eq!(stops_with("shelf-2"), [false, true]);
+    }
+
+    #[test]
+    fn a_host_name_only_stands_for_a_machine_if_no_other_has_it() {
+        let machines =
+            Machines::from_clues(&[node(1, "a", "one"), node(2, "b", "debian"), node(3, "c", "debian")]);
+        let found = ["b", "one", "debian", ""].map(|name| machines.called(name).map(|it| it.id.as_str()));
+        assert_eq!(found, [Some("b"), Some("a"), None, None]);
     }
 
     #[test]

@@ -10,7 +10,6 @@ use crate::problems::Triage;
 use crate::view::View;
 use crate::view::harm::Harm;
 use quoin_api::v1;
-use quoin_cluster::machine::host_of;
 use quoin_cluster::majority::{Tally, halves};
 use quoin_cluster::{Process, Volume};
 use quoin_types::{NodeId, VolumeId};
@@ -113,25 +112,16 @@ impl<'a> Stopping<'a> {
 
     /// Whether no manager is about to stop. One or two managers have a majority only then.
     fn keeps_all_managers(&self) -> bool {
-        let stops = |address: &str| self.is_on(self.nodes, address) || self.is_in_maintenance(address);
+        let stops = |address: &str| {
+            self.machines.may_stop_with(address, self.nodes) || self.is_in_maintenance(address)
+        };
         !self.view.state.managers().values().any(|manager| stops(&manager.address))
     }
 
     /// Whether the manager with this address may stop at any moment.
     fn is_in_maintenance(&self, address: &str) -> bool {
-        self.is_on(&self.in_maintenance, address)
+        self.machines.may_stop_with(address, &self.in_maintenance)
             || self.view.live.is_in_maintenance(self.view.state, &Process::Manager(address.to_owned()))
-    }
-
-    /// Whether the manager with this address shares a machine with one of the nodes.
-    fn is_on(&self, nodes: &BTreeSet<NodeId>, address: &str) -> bool {
-        let machine = self.machines.of(&Process::Manager(address.to_owned()));
-        if let Some(machine) = machine.filter(|machine| machine.nodes().next().is_some()) {
-            return machine.nodes().any(|node| nodes.contains(&node));
-        }
-        // Its address may belong to several machines, or its setting may differ from that of the nodes beside it.
-        let mut nodes = nodes.iter().filter_map(|id| self.view.state.nodes().get(id));
-        nodes.any(|node| [host_of(&node.data_address), node.machine()].contains(&host_of(address)))
     }
 
     /// Whether a volume can clearly lose any machine. Most can, so their segments need not be examined.
@@ -171,7 +161,7 @@ impl<'a> Stopping<'a> {
     pub(crate) fn stalls_managers(&self, own: &BTreeSet<String>, voters: &[(u64, bool)]) -> Option<String> {
         let state = self.view.state;
         let managers = voters.iter().filter_map(|(id, answers)| Some((state.managers().get(id)?, *answers)));
-        let stops = |address: &str| own.contains(address) || self.is_on(self.nodes, address);
+        let stops = |address: &str| own.contains(address) || self.machines.may_stop_with(address, self.nodes);
         let others: Vec<_> = managers.filter(|(manager, _)| !stops(&manager.address)).collect();
         let lacks = others.iter().filter_map(|(manager, answers)| match answers {
             _ if self.is_in_maintenance(&manager.address) => {

@@ -25,12 +25,8 @@ pub(crate) fn report(
     cx: &mut Context<'_>,
 ) -> Next<v1::ReportShutdownReply> {
     let machines = Machines::new(&cx.view());
-    let called = |name: &String| {
-        let all = || machines.all().iter();
-        all().find(|machine| machine.id == *name).or_else(|| all().find(|machine| machine.name == *name))
-    };
     // A machine that runs no role is in nobody's way.
-    let wait_for = request.names.iter().find_map(called).and_then(|own| {
+    let wait_for = request.names.iter().find_map(|name| machines.called(name)).and_then(|own| {
         let waited = cx.live.record_shutdown(&own.id, request.has_disks);
         Leaving { cx, machines: &machines, own }.obstacle(waited)
     });
