@@ -4,7 +4,8 @@ use super::cataloguer::Cataloguer;
 use super::room::Room;
 use super::{Shell, start};
 use quoin_api::v1::{
-    AnswerRequest, DiskFigures, FilesystemRoom, Question, ReplicaAssignments, WatchReplicasRequest,
+    AnswerRequest, DiskFigures, FilesystemRoom, NodeHeartbeatRequest, Question, ReplicaAssignments,
+    WatchReplicasRequest,
 };
 use quoin_os::clock;
 use quoin_rpc::AgentClient;
