@@ -4,8 +4,8 @@ use crate::excluded;
 use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Obstacle;
-use quoin_cluster::{Node, Placement, Replica, Volume};
-use quoin_types::VolumeId;
+use quoin_cluster::{Node, Placement, Replica, Segment, Volume};
+use quoin_types::{SegmentId, VolumeId};
 
 /// How many copies are left on a node that is drained, and why they cannot leave.
 pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
@@ -60,6 +60,16 @@ pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String>
             && view.live.attachment_report(volume).is_none_or(|report| report.in_sync(replica))
     };
     view.state.check_refill(node, is_good).err().map(|refusal| refusal.to_string())
+}
+
+/// Whether all of a node's copies could be made again from others, if need be after one of two has continued alone.
+pub(crate) fn is_dispensable(view: &View<'_>, node: &Node) -> bool {
+    let has_others = |(id, segment, _): (SegmentId, &Segment, &Replica)| {
+        let is_left = |copy: &Replica| copy.node != node.id && view.state.is_there(copy);
+        segment.is_majority(is_left)
+            || (view.state.volumes()[&id.volume].may_shrink() && segment.voters().any(is_left))
+    };
+    view.state.last_resorts_on(node).next().is_none() && view.state.needed_on(node.id).all(has_others)
 }
 
 fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume: VolumeId) -> String {

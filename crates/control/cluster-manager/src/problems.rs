@@ -8,6 +8,7 @@ mod headline;
 mod identity;
 mod keys;
 mod limits;
+mod links;
 mod losses;
 mod lost_blocks;
 mod managers;
@@ -23,6 +24,7 @@ pub(crate) use keys::lacks_key;
 pub use losses::advice;
 pub(crate) use triage::Triage;
 
+use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::machines::Machines;
 use crate::remark::Remark;
@@ -32,6 +34,7 @@ use causes::Causes;
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Outage;
 use quoin_cluster::{Feature, Format, Process, Volume};
+use quoin_diagnosis::causes::alone;
 use quoin_types::{GatewayId, NodeId, VolumeId};
 use std::time::Duration;
 
@@ -65,6 +68,8 @@ enum Subject {
     Cluster,
     Volume(VolumeId),
     Node(NodeId),
+    /// The links to these storage nodes.
+    Links(Vec<NodeId>),
     /// The one with this address.
     Manager(String),
     Gateway(GatewayId),
@@ -73,7 +78,7 @@ enum Subject {
 
 impl Subject {
     fn has(self, (rank, remark): Problem) -> Finding {
-        Finding { rank, subject: self, remark, blamed: Vec::new() }
+        Finding { rank, subject: self, topic: "", remark, blamed: Vec::new() }
     }
 
     /// For a problem of a process that is absent, which is shown as a detail of that absence.
@@ -84,7 +89,7 @@ impl Subject {
 
     fn process(&self) -> Option<Process> {
         match self {
-            Self::Cluster | Self::Volume(_) => None,
+            Self::Cluster | Self::Volume(_) | Self::Links(_) => None,
             Self::Node(id) => Some(Process::Node(*id)),
             Self::Manager(address) => Some(Process::Manager(address.clone())),
             Self::Gateway(id) => Some(Process::Gateway(id.clone())),
@@ -97,6 +102,8 @@ impl Subject {
 struct Finding {
     rank: Rank,
     subject: Subject,
+    /// What kind of problem it is, if its subject is the whole cluster.
+    topic: &'static str,
     remark: Remark,
     /// The processes whose trouble it follows from. Without any, it is a cause itself.
     blamed: Vec<Process>,
@@ -111,10 +118,29 @@ impl Finding {
         let (volume, node) = match self.subject {
             Subject::Volume(id) => (id.0, 0),
             Subject::Node(id) => (0, id.0),
-            Subject::Cluster | Subject::Manager(_) | Subject::Gateway(_) | Subject::Mover(_) => (0, 0),
+            Subject::Cluster
+            | Subject::Links(_)
+            | Subject::Manager(_)
+            | Subject::Gateway(_)
+            | Subject::Mover(_) => (0, 0),
         };
-        let Remark { text, command } = self.remark;
-        v1::Finding { rank: self.rank.to_message(), volume, node, command, text }
+        let text = self.remark.in_full();
+        v1::Finding { rank: self.rank.to_message(), volume, node, command: self.remark.command, text }
+    }
+
+    /// As a cause, without what follows from it.
+    fn into_cause(mut self) -> v1::Cause {
+        let key = match &self.subject {
+            Subject::Cluster => format!("cluster/{}", self.topic),
+            Subject::Links(_) => "network".to_owned(),
+            Subject::Volume(id) => format!("volume/{id}"),
+            Subject::Node(id) => format!("node/{id}"),
+            Subject::Manager(address) => format!("manager/{address}"),
+            Subject::Gateway(id) => format!("gateway/{id}"),
+            Subject::Mover(name) => format!("mover/{name}"),
+        };
+        let advice = std::mem::take(&mut self.remark.advice);
+        v1::Cause { key, advice, ..alone(self.into_message()) }
     }
 }
 
@@ -150,36 +176,25 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     let suspects = triage.suspects();
     let endangered = suspects.iter().filter(|(rank, _)| *rank < Rank::Notable);
     let endangered: Vec<&Volume> = endangered.map(|(_, volume)| *volume).collect();
-    let (mut found, volumes) = volumes::find(view, suspects, scope);
-    let notable = |all: Vec<Remark>| of_cluster(all.into_iter().map(|remark| (Rank::Notable, remark)));
-    found.extend(of_cluster([outage(view), no_nodes(view), old_managers(view)].into_iter().flatten()));
-    found.extend(worst(keys::find(view), "keys", scope));
-    found.extend(of_cluster(
-        disks::slow(view).into_iter().chain(disks::filling(view)).chain(disks::at_limit(view)),
-    ));
-    found.extend(worst(notable(view.policy_problems()), "policies", scope));
-    found.extend(worst(of_cluster(limits::find(view)), "limits", scope));
-    found.extend(of_cluster(turns::find(view)));
-    found.extend(worst(notable(view.standby_problems()), "standbys", scope));
-    found.extend(worst(of_cluster(backups::find(view)), "backups", scope));
-    let strangers = view.live.refused_strangers(view.state).into_iter();
-    let refused =
-        strangers.map(|(who, why)| Remark::from_hint(&why).prefixed(&format!("{who} is refused: ")));
-    found.extend(notable(refused.collect()));
+    let machines = Machines::new(view);
+    let (of_volumes, volumes) = volumes::find(view, suspects, scope);
+    let mut found: Vec<Finding> = links::find(view, &machines).into_iter().collect();
+    found.extend(about("volumes", of_volumes));
+    found.extend(of_all_else(view, scope));
     // The causes get all findings about processes, because one machine may account for any number of them.
     let mut to_fold = found.clone();
     for (whose, all) in of_processes(view, managers) {
-        to_fold.extend_from_slice(&all);
+        to_fold.extend(about(whose, all.clone()));
         found.extend(worst(all, whose, scope));
     }
     found.sort_by_key(|finding| finding.rank);
     let healthy = found.iter().all(|finding| finding.rank == Rank::Notable);
 
-    let machines = Machines::new(view);
     let absences = view.absences(&machines, managers);
     let census = Census::of(view, &triage, &machines, &endangered);
     let folded = Causes::fold(view, &machines, &absences, &census, to_fold);
-    let verdict = safety::verdict(view, &census, folded.lead(), healthy);
+    let verdict =
+        safety::verdict(view, &census, folded.lead(), healthy, &managers::needed_machines(managers));
     let mut causes = folded.into_messages(scope);
     causes.extend(managers::weakness(managers));
     Problems {
@@ -192,12 +207,39 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     }
 }
 
+/// What is wrong, apart from copies and processes.
+fn of_all_else(view: &View<'_>, scope: Scope) -> Vec<Finding> {
+    let notable = |all: Vec<Remark>| of_cluster(all.into_iter().map(|remark| (Rank::Notable, remark)));
+    let strangers = view.live.refused_strangers(view.state).into_iter();
+    let refused = strangers.map(|(who, why)| why.prefixed(&format!("{who} is refused: ")));
+    let topics = [
+        ("outage", of_cluster(outage(view))),
+        ("no storage nodes", of_cluster(no_nodes(view))),
+        ("upgrade", of_cluster(old_managers(view))),
+        ("keys", keys::find(view)),
+        ("slow disks", of_cluster(disks::slow(view))),
+        ("filling disks", of_cluster(disks::filling(view))),
+        ("limits of copies", of_cluster(disks::at_limit(view))),
+        ("policies", notable(view.policy_problems())),
+        ("limits", of_cluster(limits::find(view))),
+        ("turns", of_cluster(turns::find(view))),
+        ("standbys", notable(view.standby_problems())),
+        ("backups", of_cluster(backups::find(view))),
+        ("refused processes", notable(refused.collect())),
+    ];
+    topics.into_iter().flat_map(|(topic, found)| about(topic, worst(found, topic, scope))).collect()
+}
+
+fn about(topic: &'static str, found: Vec<Finding>) -> impl Iterator<Item = Finding> {
+    found.into_iter().map(move |finding| Finding { topic, ..finding })
+}
+
 /// What is wrong with the processes of each role, and with their identities.
 fn of_processes(view: &View<'_>, managers: &[v1::Manager]) -> [(&'static str, Vec<Finding>); 5] {
     [
         ("storage nodes", [nodes::find(view), useless::find(view)].concat()),
         ("managers", managers.iter().filter_map(managers::find).collect()),
-        ("gateways", gateways(view)),
+        ("gateways", [stranded(view), gateways(view)].concat()),
         ("movers", backups::silent_movers(view)),
         ("identities", identity::find(view)),
     ]
@@ -270,4 +312,19 @@ fn gateways(view: &View<'_>) -> Vec<Finding> {
     let gone = gateways.filter(|(id, _)| view.live.gateway_presence(id) == Presence::Unreachable);
     let problem = |id: &GatewayId| (Rank::Endangered, format!("gateway {id} no longer reports").into());
     gone.map(|(id, _)| Subject::Gateway(id.clone()).has_while_absent(problem(id))).collect()
+}
+
+/// H4: the gateways that were stopped under their clients.
+fn stranded(view: &View<'_>) -> Vec<Finding> {
+    let found = view.stranded().into_iter().map(|(id, volumes)| {
+        let names: Vec<String> = volumes.iter().map(|id| view.state.volumes()[id].name.clone()).collect();
+        let fact = format!("gateway {id} was stopped while clients were using {}", first_few(&names));
+        let advice = Remark::suggest(
+            "they wait until it is started again, or connect to another gateway; if it is gone for good, ",
+            &format!("quoin gateway forget {id}"),
+            " removes it",
+        );
+        Subject::Gateway(id.clone()).has((Rank::Stalled, advice.as_advice_for(fact)))
+    });
+    found.collect()
 }

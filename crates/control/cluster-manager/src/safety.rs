@@ -56,6 +56,16 @@ fn key_trouble(view: &View<'_>) -> Option<(Condition, String)> {
     Some((worst, format!("No gateway has the key to open {}.", volumes(conditions.len() as u64))))
 }
 
+/// What it means for the cluster that gateways were stopped under their clients.
+fn stranded_clients(view: &View<'_>) -> Option<(Condition, String)> {
+    let waiting: BTreeSet<_> = view.stranded().into_iter().flat_map(|(_, volumes)| volumes).collect();
+    let text = format!(
+        "The clients of {} have lost their gateway, because it was stopped.",
+        volumes(waiting.len() as u64)
+    );
+    (!waiting.is_empty()).then_some((Condition::Stalled, text))
+}
+
 /// The nodes whose machines have the last copies of something that a volume inherits. N7: one copy is enough for that.
 fn needed_for_sources(view: &View<'_>, volume: &Volume) -> BTreeSet<NodeId> {
     let last = |segment: &Segment| {
@@ -85,11 +95,7 @@ impl Safety {
 
     fn examine(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> Self {
         let message = view.volume_with(volume, volume.served_segments());
-        let is_at_rest = volume.attachment.is_none() && !volume.dirty;
-        let is_good = |copy: &v1::Replica| match copy.health() {
-            ReplicaHealth::Unknown => is_at_rest && copy.state() == v1::ReplicaState::Ready,
-            health => health == ReplicaHealth::InSync,
-        };
+        let is_good = |copy: &v1::Replica| view.is_good(volume, copy);
         let may_be_good = |copy: &v1::Replica| is_good(copy) || copy.health() == ReplicaHealth::Unknown;
         let is_there = |copy: &v1::Replica| may_be_good(copy) || copy.health() == ReplicaHealth::CatchingUp;
         let damaged = triage.damaged_on(volume);
@@ -112,7 +118,8 @@ impl Safety {
                 is_unknown |= harm.exposes_damage;
             }
         }
-        let is_unavailable = message.attachment.as_ref().is_some_and(|at| !at.available && !at.steward);
+        let is_unavailable = message.attachment.as_ref().is_some_and(|at| !at.available && !at.steward)
+            || view.live.current_report(volume).is_some_and(|report| view.hangs(report));
         let lacks_source = !message.source_trouble.is_empty() && volume.standby.is_none();
         let (is_whole, best) = (good_copies >= volume.settings.replicas, at_best(view, volume));
         let condition = match volume.stage() {
@@ -241,12 +248,14 @@ fn volumes(count: u64) -> String {
     format!("{count} {}", if count == 1 { "volume" } else { "volumes" })
 }
 
-/// Whether the data is safe. `lead` says what has caused the worst that the census has found.
+/// Whether the data is safe. `lead` says what has caused the worst that the census has found. The managers have no
+/// majority without any one of the `needed` machines.
 pub(crate) fn verdict(
     view: &View<'_>,
     census: &Census<'_>,
     lead: Option<String>,
     is_healthy: bool,
+    needed: &[&str],
 ) -> v1::Verdict {
     let (mut all, mut unprotected, mut lacks_managers) = (0, 0, false);
     for volume in view.state.volumes().values().filter(|volume| !volume.deleting) {
@@ -255,8 +264,14 @@ pub(crate) fn verdict(
         lacks_managers |=
             volume.settings.replicas == 2 && volume.may_shrink() && !view.can_continue_alone(volume);
     }
-    let safe = "any one machine can fail without affecting clients";
-    let troubles = census.trouble(lead).into_iter().chain(key_trouble(view));
+    let safe = match needed {
+        [] => "any one machine can fail without affecting clients".to_owned(),
+        _ => format!(
+            "volumes in use survive the failure of any one machine, but none can be opened while {} is down",
+            needed.join(" or ")
+        ),
+    };
+    let troubles = census.trouble(lead).into_iter().chain(key_trouble(view)).chain(stranded_clients(view));
     let trouble = troubles.min_by_key(|(condition, _)| *condition);
     let (condition, mut text) = trouble.unwrap_or_else(|| match unprotected {
         _ if all == 0 && !is_healthy => {

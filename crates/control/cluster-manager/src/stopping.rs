@@ -11,15 +11,16 @@ use crate::view::View;
 use crate::view::harm::Harm;
 use quoin_api::v1;
 use quoin_cluster::majority::{Tally, halves};
-use quoin_cluster::{Process, Volume};
-use quoin_types::{NodeId, VolumeId};
-use std::collections::BTreeSet;
+use quoin_cluster::{Node, Process, Volume};
+use quoin_types::{GatewayId, NodeId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a copy cannot be relied on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Lack {
     Maintenance,
     Absent,
+    Unreached,
     Unusable,
     CatchingUp,
     Unchecked,
@@ -30,6 +31,7 @@ impl Lack {
         match self {
             Lack::Maintenance => format!("{node} is in maintenance"),
             Lack::Absent => format!("{node} does not report"),
+            Lack::Unreached => format!("not every gateway is known to reach {node}"),
             Lack::Unusable => format!("a copy on {node} cannot be used"),
             Lack::CatchingUp => format!("{node} is catching up"),
             Lack::Unchecked => format!("no gateway has confirmed that {node} is in sync"),
@@ -44,6 +46,8 @@ pub(crate) struct Stopping<'a> {
     nodes: &'a BTreeSet<NodeId>,
     /// The nodes of other machines that may stop at any moment.
     in_maintenance: BTreeSet<NodeId>,
+    /// H3: the nodes that the gateways of other machines may not be able to reach.
+    unreached: BTreeSet<NodeId>,
     /// Whether the machine is down already, so that the question is only about its next stop.
     is_down: bool,
 }
@@ -54,7 +58,14 @@ impl<'a> Stopping<'a> {
         let in_maintenance =
             others.filter(|id| view.live.is_in_maintenance(view.state, &Process::Node(*id))).collect();
         let is_down = nodes.iter().all(|node| view.presence(*node) == Presence::Unreachable);
-        Self { view, machines: Machines::new(&view), nodes, in_maintenance, is_down }
+        let machines = Machines::new(&view);
+        let is_unreached = |node: &&Node| {
+            let mut cut_off = view.duties.links.cuts().get(&node.id).into_iter().flat_map(BTreeMap::keys);
+            cut_off.any(|gateway| !is_beside(&machines, gateway, nodes))
+                || view.duties.probes.is_unreached(view.live, node)
+        };
+        let unreached = view.state.nodes().values().filter(is_unreached).map(|node| node.id).collect();
+        Self { view, machines, nodes, in_maintenance, unreached, is_down }
     }
 
     /// Which of the volumes that `counts` accepts need this machine, and why, in words.
@@ -128,7 +139,13 @@ impl<'a> Stopping<'a> {
     fn has_spare(&self, triage: &Triage<'_>, volume: &Volume) -> bool {
         volume.settings.replicas >= 3
             && !volume.is_changing()
-            && !self.view.state.outline(volume).nodes.iter().any(|node| self.in_maintenance.contains(node))
+            && !self
+                .view
+                .state
+                .outline(volume)
+                .nodes
+                .iter()
+                .any(|node| self.in_maintenance.contains(node) || self.unreached.contains(node))
             && triage.is_well(volume)
     }
 
@@ -143,15 +160,20 @@ impl<'a> Stopping<'a> {
 
     fn lack(&self, volume: &Volume, copy: &v1::Replica) -> Option<Lack> {
         let node = NodeId(copy.node);
+        let keeps_gateway =
+            || volume.serving().is_some_and(|at| !is_beside(&self.machines, &at.gateway, self.nodes));
         match copy.health() {
             _ if self.in_maintenance.contains(&node) => Some(Lack::Maintenance),
             _ if self.view.presence(node) != Presence::Online => Some(Lack::Absent),
-            v1::ReplicaHealth::InSync => None,
+            v1::ReplicaHealth::InSync if keeps_gateway() => None,
             v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => Some(Lack::Unusable),
             v1::ReplicaHealth::CatchingUp => Some(Lack::CatchingUp),
+            _ if self.unreached.contains(&node) => Some(Lack::Unreached),
+            v1::ReplicaHealth::InSync => None,
             // While the machine is down, its own gateway reports nothing, and no detachment is clean.
             _ if self.is_down => None,
-            _ => (volume.attachment.is_some() || volume.dirty).then_some(Lack::Unchecked),
+            _ => (volume.attachment.is_some() || volume.dirty || self.view.is_doubted_by(volume, node))
+                .then_some(Lack::Unchecked),
         }
     }
 
@@ -175,4 +197,10 @@ impl<'a> Stopping<'a> {
         (others.len() < voters.len() && !lacks.is_empty() && !has_majority)
             .then(|| format!("the cluster managers would have no majority ({})", first_few(&lacks)))
     }
+}
+
+/// Whether a gateway shares a machine with one of the nodes.
+fn is_beside(machines: &Machines, gateway: &GatewayId, nodes: &BTreeSet<NodeId>) -> bool {
+    let machine = machines.of(&Process::Gateway(gateway.clone()));
+    machine.is_some_and(|machine| machine.nodes().any(|node| nodes.contains(&node)))
 }

@@ -170,6 +170,10 @@ impl View<'_> {
         } else {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = match &volume.attachment {
+                None if self.is_doubted_by(volume, node) => {
+                    "no gateway has checked it since its node started".to_owned()
+                }
+                None if let Some(why) = self.cut_off_from(node) => why,
                 None => "idle: the volume is not attached".to_owned(),
                 Some(at) => format!("gateway {} has not reported on it yet", at.gateway),
             };
@@ -179,7 +183,11 @@ impl View<'_> {
     /// Whether a gateway has stopped reporting without saying that it stops. It may still serve clients.
     pub(crate) fn is_silent(&self, gateway: &GatewayId) -> bool {
         self.live.gateway_presence(gateway) == Presence::Unreachable
-            && self.live.gateways().get(gateway).is_none_or(|report| !report.left)
+            && self
+                .live
+                .gateways()
+                .get(gateway)
+                .map_or(!self.state.stranded().contains_key(gateway), |report| !report.left)
     }
 
     /// The gateway that serves a volume with limits, if it is too old to enforce them.
@@ -249,10 +257,10 @@ impl View<'_> {
             _ if let Some(why) = self.node_shut_out(node) => {
                 (v1::NodeHealth::Refused, format!("it {}", why.reason()))
             }
-            (Some(why), _) => (v1::NodeHealth::Refused, why.to_owned()),
+            (Some(why), _) => (v1::NodeHealth::Refused, why.text.clone()),
             (None, Presence::Online) => match self.fault_of(node) {
                 Some(fault) => (v1::NodeHealth::Faulty, fault.to_string()),
-                None => (v1::NodeHealth::Online, String::new()),
+                None => (v1::NodeHealth::Online, self.cut_off_from(node.id).unwrap_or_default()),
             },
             (None, Presence::Unknown) if report.is_none() => {
                 (v1::NodeHealth::Online, "has not reported to the new leader yet".to_owned())

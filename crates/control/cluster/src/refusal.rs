@@ -25,11 +25,12 @@ pub enum RefusalKind {
     Denied,
 }
 
-/// Generates [`Refusal`]. An entry has its fields, its kind, its code, its message and its hint.
+/// Generates [`Refusal`]. An entry has its fields, its kind, its code, its message and its hint. Those that
+/// `quoin status` repeats also have the command that the hint suggests.
 macro_rules! refusals {
     ($(
         $name:ident $(($($unnamed:ident: $unnamed_type:ty),*))? $({ $($field:ident: $type:ty),* })?
-            = $kind:ident, $code:literal, $message:literal, $hint:expr;
+            = $kind:ident, $code:literal, $message:literal, $hint:expr $(, $command:literal)?;
     )*) => {
         /// Why a command was refused.
         #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,6 +52,13 @@ macro_rules! refusals {
             pub fn code(&self) -> &'static str {
                 match self {
                     $(Self::$name { .. } => $code,)*
+                }
+            }
+
+            /// The command that `quoin status` offers with the hint; empty if there is none.
+            pub fn command(&self) -> &'static str {
+                match self {
+                    $(Self::$name { .. } => concat!($($command)?),)*
                 }
             }
 
@@ -186,11 +194,13 @@ refusals! {
     DiskReplaced { name: String, disk: String, known: DiskId, replicas: usize } = Precondition, "disk_replaced",
         "node `{name}` came with {disk}, but its copies ({replicas}) are on disk {known}",
         "mount the old disk; if it is lost, run `quoin disk replace` with the node's name, and start the node \
-         again: its copies are then rebuilt";
+         again: its copies are then rebuilt",
+        "quoin disk replace";
     DiskStillNeeded { name: String, volume: String } = Precondition, "disk_still_needed",
         "volume `{volume}` has no majority of good copies without the old disk of `{name}`",
         "start the nodes of its other copies; if those are lost too, or it has no others, `quoin status` says what \
-         can be saved";
+         can be saved",
+        "quoin status";
     DiskOfOtherNode { disk: DiskId, owner: String, name: String } = Precondition, "disk_of_other_node",
         "disk {disk} belongs to node `{owner}`, not to `{name}`",
         "start it under its own node's name";
@@ -391,25 +401,31 @@ refusals! {
         "check `quoin manager list` and try again";
     NoAuthority = Precondition, "no_ca",
         "this cluster has no CA yet",
-        "give every manager the same `ca`, and restart them one at a time; `quoin identity init` creates the file";
+        "give every manager the same `ca`, and restart them one at a time; `quoin identity init` creates the file",
+        "quoin identity init";
     AuthoritiesChanged = Stale, "ca_changed",
         "the cluster's CAs have changed in the meantime",
         "try again";
     TokenUnknown = Denied, "token_unknown",
         "the managers do not know this token: it was deleted, or is for another cluster",
-        NEW_TOKEN;
+        NEW_TOKEN,
+        "quoin token create";
     TokenExpired(id: String) = Denied, "token_expired",
         "token {id} has expired",
-        NEW_TOKEN;
+        NEW_TOKEN,
+        "quoin token create";
     TokenUsed(id: String) = Denied, "token_used",
         "token {id} has already been used as often as it may be",
-        NEW_TOKEN;
+        NEW_TOKEN,
+        "quoin token create";
     TokenForOther(id: String, meant: String, asked: String) = Denied, "token_for_other",
         "token {id} is for {meant}, not for {asked}",
-        NEW_TOKEN;
+        NEW_TOKEN,
+        "quoin token create";
     TokenForMachines(id: String) = Denied, "token_for_other",
         "token {id} is for whole machines",
-        "give it to `quoin join`, or create a token with --role and without --machine";
+        "give it to `quoin join`, or create a token with --role and without --machine",
+        "quoin join";
     TokenNotForMachines(id: String) = Denied, "token_for_other",
         "token {id} is not for whole machines",
         "create one with `quoin token create --machine`";
@@ -427,7 +443,8 @@ refusals! {
         "create one with `quoin token create --machine --name NAME --managers 1`, and give it to `quoin join --token-file`";
     RoleNotOfMachine(name: String, principal: String) = Denied, "not_own",
         "machine {name} may not run {principal}",
-        "its token decides its roles: create another with `quoin token create --machine --name NAME`, and give it to `quoin join --token-file`";
+        "its token decides its roles: create another with `quoin token create --machine --name NAME`, and give it to `quoin join --token-file`",
+        "quoin join --token-file";
     MachineUnknown(name: String) = NotFound, "machine_unknown",
         "the managers have no record that a machine named {name} has run `quoin init` or `quoin join`",
         "after `quoin manager rebuild`, repeat `quoin join` there, with a token from `quoin token create --machine --name NAME`";
@@ -439,10 +456,12 @@ refusals! {
         "choose another name; to replace that member, create a token with its --name";
     NameRevoked(principal: String) = Denied, "name_revoked",
         "{principal} was revoked after this token was created",
-        NEW_TOKEN;
+        NEW_TOKEN,
+        "quoin token create";
     OtherKey(principal: String) = Unauthenticated, "other_key",
         "{principal} has joined with another key than this one",
-        NEW_TOKEN;
+        NEW_TOKEN,
+        "quoin token create";
     ClusterNotInitialised = Precondition, "cluster_not_initialised",
         "this cluster is not initialised yet",
         "try again in a moment";

@@ -1,9 +1,9 @@
 //! Has gateways connect to every storage node now and then, to find those whose address leads nowhere.
 //!
 //! Gateways only know the nodes of their own volumes, and a node cannot tell whether others reach it. A gateway may be
-//! at fault itself, so its failure counts only if it reaches another node, and other gateways must confirm it. Any
-//! success clears a node. A probe that was ordered before a restart may have found the node down, so its failure says
-//! nothing about the address.
+//! at fault itself, or cut off, so its failure counts only if it reaches a node on another machine than its own, and other
+//! gateways must confirm it. All other failures are left to `links`. Any success clears a node. A probe that was ordered
+//! before a restart may have found the node down, so its failure says nothing about the address.
 
 use super::Duty;
 use crate::live::{Live, Presence};
@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How many heartbeats pass between two probes of a node that was reached.
-const PROBE_EVERY: u32 = 10;
+pub(super) const PROBE_EVERY: u32 = 10;
 /// How many gateways must fail to reach a node, if there are that many.
 const WITNESSES: usize = 3;
 /// The most nodes that one gateway probes at once.
 const AT_ONCE: usize = 64;
 /// The longest error that is kept.
-const ERROR_CHARS_MAX: usize = 200;
+pub(super) const ERROR_CHARS_MAX: usize = 200;
 
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
@@ -38,6 +38,9 @@ pub(crate) struct Probes {
 #[derive(Debug)]
 struct Target {
     address: String,
+    machine: String,
+    /// The gateways whose results are awaited.
+    asked: BTreeSet<GatewayId>,
     start_count: u64,
     due: ClusterTime,
     was_reached: bool,
@@ -68,12 +71,18 @@ impl Duty for Probes {
             let target = known.remove(&node.id).filter(|target| target.address == node.data_address);
             let mut target = target.unwrap_or_else(|| Target {
                 address: node.data_address.clone(),
+                machine: String::new(),
+                asked: BTreeSet::new(),
                 start_count: node.start_count,
                 due: live.now(),
                 was_reached: false,
                 failing: None,
             });
+            node.machine().clone_into(&mut target.machine);
             if target.start_count != node.start_count {
+                // A reboot may have brought back a firewall.
+                target.was_reached = false;
+                target.due = live.now();
                 target.start_count = node.start_count;
                 target.failing.take_if(|failing| !failing.is_certain);
             }
@@ -82,24 +91,41 @@ impl Duty for Probes {
             }
             self.nodes.insert(node.id, target);
         }
-        self.add_controls();
+        self.add_controls(live);
         Vec::new()
     }
 }
 
 impl Probes {
     /// Takes the results in a gateway's heartbeat.
-    pub(crate) fn record(&mut self, gateway: &GatewayId, results: &[v1::ProbeResult], now: ClusterTime) {
-        let reaches_others = results.iter().any(|result| result.error.is_empty());
+    pub(crate) fn record(
+        &mut self,
+        gateway: &GatewayId,
+        machine: &str,
+        results: &[v1::ProbeResult],
+        now: ClusterTime,
+    ) {
+        let reached = || results.iter().filter(|result| result.error.is_empty());
+        let reaches_any = reached().next().is_some();
+        let reaches_other_machine = reached()
+            .filter_map(|result| self.nodes.get(&NodeId(result.node)))
+            .any(|it| it.machine != machine);
         for result in results {
             let target = self.nodes.get_mut(&NodeId(result.node));
             let Some(target) = target.filter(|target| target.address == result.address) else { continue };
             if result.error.is_empty() {
-                (target.was_reached, target.failing) = (true, None);
+                target.was_reached |= result.start_count == target.start_count;
+                target.failing = None;
+                target.asked.clear();
                 continue;
             }
-            target.due = now;
-            if reaches_others && result.start_count == target.start_count {
+            // A few gateways that keep trying their cut links are no fair choice of witnesses.
+            let was_asked = target.asked.remove(gateway);
+            if was_asked || target.asked.is_empty() {
+                target.due = now;
+            }
+            let is_credible = reaches_other_machine || (reaches_any && target.machine == machine);
+            if was_asked && is_credible && result.start_count == target.start_count {
                 let failing = target.failing.get_or_insert(Failing { first: now, ..Failing::default() });
                 failing.last = now;
                 failing.error = result.error.chars().take(ERROR_CHARS_MAX).collect();
@@ -133,6 +159,12 @@ impl Probes {
             && probers(live).next().is_some()
     }
 
+    /// Whether no gateway has reached a node's current start yet, although there are some that try.
+    pub(crate) fn is_unreached(&self, live: &Live, node: &Node) -> bool {
+        let is_reached = |target: &Target| target.was_reached && target.start_count == node.start_count;
+        !self.target(node).is_some_and(is_reached) && probers(live).next().is_some()
+    }
+
     fn target(&self, node: &Node) -> Option<&Target> {
         self.nodes.get(&node.id).filter(|target| target.address == node.data_address)
     }
@@ -150,22 +182,29 @@ impl Probes {
         let list = self.assigned.entry(witnesses[0].clone()).or_default();
         if list.len() < AT_ONCE {
             list.push(probe_of(node.id, target));
-            target.due = live.now().after(live.interval() * PROBE_EVERY);
+            target.asked.retain(|gateway| live.gateway_presence(gateway) == Presence::Online);
+            target.asked.insert(witnesses[0].clone());
+            let pause = if target.was_reached { live.interval() * PROBE_EVERY } else { live.patience() };
+            target.due = live.now().after(pause);
         }
     }
 
     /// Adds a node that is known to work to each list that lacks one, to show whether the gateway reaches anybody.
-    fn add_controls(&mut self) {
+    fn add_controls(&mut self, live: &Live) {
         let works = |target: &Target| target.was_reached && target.failing.is_none();
         let good: Vec<(&NodeId, &Target)> = self.nodes.iter().filter(|(_, target)| works(target)).collect();
-        for list in self.assigned.values_mut() {
-            let is_good = |listed: &v1::Probe| self.nodes.get(&NodeId(listed.node)).is_some_and(works);
+        for (gateway, list) in &mut self.assigned {
+            let machine = &live.gateways()[gateway].machine;
+            let is_all_local = self.nodes.values().all(|target| target.machine == *machine);
+            let is_control = |target: &Target| works(target) && (is_all_local || target.machine != *machine);
+            let is_good = |listed: &v1::Probe| self.nodes.get(&NodeId(listed.node)).is_some_and(is_control);
             if list.len() > 1 && list.iter().any(is_good) {
                 continue;
             }
             self.turn += 1;
             let others = good.iter().cycle().skip(self.turn % good.len().max(1)).take(good.len());
-            let mut others = others.filter(|(id, _)| list.iter().all(|listed| listed.node != id.0));
+            let mut others = others
+                .filter(|(id, target)| is_control(target) && list.iter().all(|listed| listed.node != id.0));
             let control = others.next().map(|(id, target)| probe_of(**id, target));
             list.extend(control);
         }
@@ -173,7 +212,7 @@ impl Probes {
 }
 
 /// The gateways that can probe, with their machines.
-fn probers(live: &Live) -> impl Iterator<Item = (&GatewayId, &str)> {
+pub(crate) fn probers(live: &Live) -> impl Iterator<Item = (&GatewayId, &str)> {
     let able = live.online_gateways().filter(|(_, report)| report.probes);
     able.map(|(id, report)| (id, report.machine.as_str()))
 }

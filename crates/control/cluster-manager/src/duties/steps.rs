@@ -31,7 +31,7 @@ pub(crate) struct Steps {
 
 impl Duty for Steps {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
-        self.stewards.tidy(view.state);
+        self.stewards.tidy(view);
         let (volumes, mut steps) = (volumes_with_work(view), Vec::new());
         self.pairs.retain(|id| volumes.contains_key(&id));
         if volumes.is_empty() {
@@ -55,13 +55,15 @@ impl Duty for Steps {
 }
 
 /// The volumes that may need a step or a steward.
-fn volumes_with_work(View { state, live, duties }: View<'_>) -> BTreeMap<VolumeId, &Volume> {
+fn volumes_with_work(view: View<'_>) -> BTreeMap<VolumeId, &Volume> {
+    let View { state, live, duties } = view;
     let volume = |id: VolumeId| state.volumes().get(&id);
     let troubled = duties.repair.replaceable_pairs().iter().copied().chain(live.volumes_with_copies_behind());
     let pairs = troubled.filter_map(volume).filter(|volume| volume.may_shrink() && !volume.deleting);
     let damaged = duties.damage.volumes().filter_map(volume);
     let all = state.tended_volumes().chain(state.volumes_to_shrink()).chain(damaged).chain(pairs);
-    all.map(|volume| (volume.id, volume)).collect()
+    let unchecked = view.volumes_to_check().filter_map(volume).filter(|volume| volume.attachment.is_none());
+    all.chain(unchecked).map(|volume| (volume.id, volume)).collect()
 }
 
 /// The next step of a volume whose gateway reports on it.

@@ -1,8 +1,9 @@
 //! Appoints, relieves and replaces the stewards of volumes that no gateway serves (rule C4).
 //!
 //! A detached volume needs a steward for a change, a snapshot, a fence, a rollback, a fill, a trim or damage, or if its
-//! last attachment ended uncleanly. A steward is relieved when all is done, or when it can do no more because the missing
-//! copies are on absent nodes. In that case nobody is appointed until something changes.
+//! last attachment ended uncleanly or a node doubts its copy (H2). A steward is relieved when all is done, or when it can
+//! do no more because the missing copies are on absent nodes. In that case nobody is appointed until something
+//! changes.
 
 use super::attachments::{detach, ending};
 use super::background::Background;
@@ -31,6 +32,8 @@ pub(super) struct Stewards {
     impasses: BTreeMap<VolumeId, Impasse>,
     /// Volumes whose stewards were replaced because they were cut off: how often in a row, and when last.
     replaced: BTreeMap<VolumeId, (u32, ClusterTime)>,
+    /// The volumes that have just been checked, and when. Their nodes' heartbeats may still ask for that.
+    checked: BTreeMap<VolumeId, ClusterTime>,
     background: Background,
 }
 
@@ -142,7 +145,8 @@ impl Slots {
 
 impl Stewards {
     /// Forgets volumes that have had another attachment since.
-    pub(super) fn tidy(&mut self, state: &State) {
+    pub(super) fn tidy(&mut self, View { state, live, .. }: View<'_>) {
+        self.checked.retain(|_, at| live.now().since(*at) <= live.patience());
         self.background.tidy(state);
         self.replaced.retain(|id, _| state.volumes().get(id).and_then(steward_of).is_some());
         self.impasses
@@ -200,6 +204,7 @@ impl Stewards {
         let has_work = volume.is_changing()
             || volume.has_outdated()
             || volume.dirty
+            || (view.is_to_be_checked(volume) && !self.checked.contains_key(&volume.id))
             || has_lost_one_of_two(view, volume);
         let is_in_vain =
             || self.impasses.get(&volume.id).is_some_and(|then| *then == Impasse::of(view, volume));
@@ -268,6 +273,7 @@ impl Stewards {
             |segment: &Segment| segment.members().all(|(replica, _)| has_all_durably(report, replica));
         let is_clean =
             !volume.is_changing() && !volume.has_outdated() && volume.served_segments().iter().all(is_safe);
+        self.checked.insert(volume.id, view.now());
         if !is_clean || has_lost_one {
             self.impasses.insert(volume.id, Impasse::of(view, volume));
         }

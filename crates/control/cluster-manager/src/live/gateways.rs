@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// How long a gateway that no longer reports is shown.
 pub(super) const GATEWAY_SHOWN: Duration = Duration::from_secs(600);
+/// The most volumes with stranded clients that are kept for a gateway.
+const STRANDED_MAX: usize = 1024;
 
 /// A gateway's last heartbeat.
 #[derive(Clone, Debug)]
@@ -26,6 +28,8 @@ pub(crate) struct GatewayReport {
     pub(crate) host: String,
     /// This is the last heartbeat: the gateway has stopped.
     pub(crate) left: bool,
+    /// The volumes that had clients then.
+    pub(crate) stranded: Vec<VolumeId>,
     /// Whether it is new enough to enforce limits.
     pub(crate) knows_limits: bool,
     /// Whether it is new enough to serve publications and to fence.
@@ -107,6 +111,7 @@ impl Live {
             machine: heartbeat.machine.clone(),
             host: heartbeat.host.clone(),
             left: heartbeat.leaving,
+            stranded: heartbeat.stranded.iter().take(STRANDED_MAX).copied().map(VolumeId).collect(),
             knows_limits: heartbeat.knows_limits,
             knows_publications: heartbeat.knows_publications,
             knows_sources: heartbeat.knows_sources,

@@ -14,7 +14,8 @@ impl Live {
         let nodes = state.nodes().keys().copied().map(Process::Node);
         let managers = state.managers().values().map(|manager| Process::Manager(manager.address.clone()));
         let running = self.gateways.iter().filter(|(_, report)| !report.left).map(|(id, _)| id);
-        let gateways = running.chain(state.attached_processes().map(|(id, _)| id));
+        let gateways =
+            running.chain(state.attached_processes().map(|(id, _)| id)).chain(state.stranded().keys());
         let movers = self.movers.values().filter(|report| self.is_mover_shown(report));
         nodes
             .chain(managers)

@@ -1,6 +1,7 @@
 //! Storage nodes, gateways and newcomers that were refused recently, so that `quoin status` can say why.
 
 use super::Live;
+use crate::remark::Remark;
 use quoin_cluster::{ClusterTime, Node, State};
 use quoin_types::identity::{Principal, Role};
 use quoin_types::{GatewayId, NodeId};
@@ -20,14 +21,14 @@ pub(super) type Refusals = BTreeMap<String, RefusedProcess>;
 #[derive(Clone, Debug)]
 pub(super) struct RefusedProcess {
     at: ClusterTime,
-    why: String,
+    why: Remark,
     /// The node that had the name then. Removing that node ends the conflict.
     holder: Option<NodeId>,
 }
 
 impl Live {
-    pub(crate) fn node_refused(&mut self, name: &str, holder: Option<NodeId>, why: String) {
-        let refused = RefusedProcess { at: self.now(), why, holder };
+    pub(crate) fn node_refused(&mut self, name: &str, holder: Option<NodeId>, why: impl Into<Remark>) {
+        let refused = RefusedProcess { at: self.now(), why: why.into(), holder };
         insert(&mut self.refused_nodes, name, refused);
     }
 
@@ -36,11 +37,11 @@ impl Live {
     }
 
     pub(crate) fn gateway_refused(&mut self, who: &str, why: String) {
-        let refused = RefusedProcess { at: self.now(), why, holder: None };
+        let refused = RefusedProcess { at: self.now(), why: why.into(), holder: None };
         insert(&mut self.refused_gateways, who, refused);
     }
 
-    pub(crate) fn join_refused(&mut self, who: &str, why: String) {
+    pub(crate) fn join_refused(&mut self, who: &str, why: Remark) {
         let refused = RefusedProcess { at: self.now(), why, holder: None };
         insert(&mut self.refused_joins, who, refused);
     }
@@ -50,12 +51,12 @@ impl Live {
     }
 
     /// Those who recently could not join, each with the reason.
-    pub(crate) fn refused_joins(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn refused_joins(&self) -> impl Iterator<Item = (&str, &Remark)> {
         let recent = self
             .refused_joins
             .iter()
             .filter(move |(_, refused)| self.now().since(refused.at) <= REFUSAL_SHOWN);
-        recent.map(|(who, refused)| (who.as_str(), refused.why.as_str()))
+        recent.map(|(who, refused)| (who.as_str(), &refused.why))
     }
 
     /// Notes a gateway that is revoked. The former certificate of one that has joined again does not count.
@@ -78,13 +79,13 @@ impl Live {
     }
 
     /// Why a node's registration was refused, unless the node has reported since.
-    pub(crate) fn refusal_of(&self, node: &Node) -> Option<&str> {
+    pub(crate) fn refusal_of(&self, node: &Node) -> Option<&Remark> {
         let refused = self.refused_nodes.get(&node.name)?;
-        (!self.has_reported_since(node, refused.at)).then_some(refused.why.as_str())
+        (!self.has_reported_since(node, refused.at)).then_some(&refused.why)
     }
 
     /// Recently refused storage nodes whose names are unknown, and refused gateways, each with the reason.
-    pub(crate) fn refused_strangers(&self, state: &State) -> Vec<(String, String)> {
+    pub(crate) fn refused_strangers(&self, state: &State) -> Vec<(String, Remark)> {
         let nodes = self.refused_nodes.iter().filter(|(name, refused)| {
             state.node_named(name).is_none()
                 && refused.holder.is_none_or(|id| state.nodes().contains_key(&id))

@@ -5,6 +5,7 @@ use quoin_api::v1::{self, PackedState};
 use quoin_cluster::{Feature, Outline, Replica, ReplicaState, SegmentAt, State, Volume};
 use quoin_types::{Epoch, Generation, IscsiUsage, ReplicaId, SnapshotId};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// How many of a volume's clients are kept, and how much of each text. Clients choose their own names.
 const CLIENTS_MAX: usize = 16;
@@ -24,6 +25,8 @@ pub(crate) struct AttachmentReport {
     pub(crate) held_back_ms: u64,
     pub(crate) at_limit: bool,
     pub(crate) available: bool,
+    /// The age of its oldest unanswered request.
+    pub(crate) waiting: Duration,
     /// Whether a steward has shut out all earlier attachments (rule P2).
     pub(crate) exclusive: bool,
     /// How far the volume is filled from a source. Boxed, because most volumes have none.
@@ -237,6 +240,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             held_back_ms: message.held_back_ms,
             at_limit: message.at_limit,
             available: message.available,
+            waiting: Duration::from_millis(message.waiting_ms),
             exclusive: message.exclusive,
             fill: message.fill.clone().map(Box::new),
             trimmed: message.trimmed,

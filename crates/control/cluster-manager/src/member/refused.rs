@@ -1,5 +1,6 @@
 //! Why a request cannot be carried out, whether the leader or the state machine found that out.
 
+use crate::remark::Remark;
 use quoin_cluster::{Refusal, RefusalKind};
 
 /// A refusal as its caller gets it.
@@ -13,11 +14,20 @@ pub struct Refused {
     pub message: String,
     /// For people: what to do about it. May be empty.
     pub hint: String,
+    /// The command that `quoin status` offers with the hint. May be empty.
+    pub command: &'static str,
 }
 
 impl Refused {
     pub(crate) fn new(kind: RefusalKind, code: &'static str, message: impl Into<String>, hint: &str) -> Self {
-        Self { kind, code, message: message.into(), hint: hint.to_owned() }
+        Self { kind, code, message: message.into(), hint: hint.to_owned(), command: "" }
+    }
+
+    /// Its first line and its hint, for `quoin status`. The log of the one that was refused is often harder to reach.
+    pub(crate) fn remark(&self) -> Remark {
+        let what = self.message.lines().next().unwrap_or_default();
+        let text = if self.hint.is_empty() { what.to_owned() } else { format!("{what}; {}", self.hint) };
+        Remark { command: self.command.to_owned(), ..text.into() }
     }
 
     /// The request is wrong in any state.
@@ -38,6 +48,9 @@ impl Refused {
 
 impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {
-        Self::new(refusal.kind(), refusal.code(), refusal.to_string(), refusal.hint())
+        Self {
+            command: refusal.command(),
+            ..Self::new(refusal.kind(), refusal.code(), refusal.to_string(), refusal.hint())
+        }
     }
 }

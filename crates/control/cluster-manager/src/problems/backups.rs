@@ -74,14 +74,14 @@ fn failed(view: &View<'_>) -> Vec<Remark> {
     last.filter(|job| job.stage == JobStage::Failed && view.state.living(job.volume_id).is_ok())
         .map(|job| {
             let hint = if job.hint.is_empty() { String::new() } else { format!("; {}", job.hint) };
-            Remark::from_hint(&hint).prefixed(&format!("{} has failed: {}", job.title(), job.trouble))
+            Remark::from_stored_hint(&hint).prefixed(&format!("{} has failed: {}", job.title(), job.trouble))
         })
         .collect()
 }
 
 fn progress(view: &View<'_>, job: &Job) -> Remark {
     let status = view.backup_job(job);
-    let Remark { mut text, command } = view.activity(job).prefixed(&format!("{} ", job.title()));
+    let Remark { mut text, command, advice } = view.activity(job).prefixed(&format!("{} ", job.title()));
     let percent = (u128::from(status.done_bytes) * 100).checked_div(u128::from(status.total_bytes));
     if let Some(percent) = percent.filter(|_| job.attempt.is_some()) {
         text += &format!(", {percent} % done");
@@ -89,5 +89,5 @@ fn progress(view: &View<'_>, job: &Job) -> Remark {
     if job.failures > 0 {
         text += &format!("; the last attempt has failed: {}", job.trouble);
     }
-    Remark { text, command }
+    Remark { text, advice, command }
 }

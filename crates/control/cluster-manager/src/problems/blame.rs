@@ -34,6 +34,9 @@ impl Blame {
             nodes.into_iter().map(NodeId).map(Process::Node).collect()
         };
         let mut lost = nodes_with(&[ReplicaHealth::Missing, ReplicaHealth::Failed]);
+        if volume.attachment.is_none() {
+            lost.extend(cut_off_nodes(view, volume).into_iter().map(Process::Node));
+        }
         if lost.is_empty() {
             lost.extend(expected_nodes(view, volume).into_iter().map(Process::Node));
         }
@@ -59,6 +62,12 @@ fn has_failed(view: &View<'_>, node: &Node) -> bool {
     !node.health.is_online() || view.fault_of(node).is_some()
 }
 
+/// The nodes of a volume that some gateways cannot reach, although they have no fault.
+pub(super) fn cut_off_nodes(view: &View<'_>, volume: &Volume) -> BTreeSet<NodeId> {
+    let nodes = view.state.outline(volume).nodes.iter().filter(|id| view.has_cut_link(**id));
+    nodes.copied().filter(|id| !has_failed(view, &view.state.nodes()[id])).collect()
+}
+
 /// C9: the nodes that a volume waits for, because it was made or has grown without them.
 pub(super) fn expected_nodes(view: &View<'_>, volume: &Volume) -> Vec<NodeId> {
     let is_degraded = |segment: &Segment| segment.voters().any(|voter| voter.reason == Reason::Degraded);
@@ -81,7 +90,8 @@ pub(super) fn failed_nodes(view: &View<'_>, volume: &Volume) -> Vec<Process> {
 /// What accounts for volumes that are only counted. Nothing does if one of them must have another problem, which
 /// would otherwise be hidden.
 pub(super) fn of_unexamined(view: &View<'_>, volumes: &[&Volume]) -> Vec<Process> {
-    let failed = view.state.nodes().values().filter(|node| has_failed(view, node));
+    let failed =
+        view.state.nodes().values().filter(|node| has_failed(view, node) || view.has_cut_link(node.id));
     let failed: BTreeSet<NodeId> = failed.map(|node| node.id).collect();
     let first = |volume: &&Volume| {
         let node = view.state.outline(volume).nodes.iter().find(|node| failed.contains(*node));

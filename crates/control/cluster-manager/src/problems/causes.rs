@@ -10,10 +10,8 @@ use crate::machines::Machines;
 use crate::safety::Census;
 use crate::view::View;
 use crate::view::absence::Absences;
-use crate::view::members::WAY_BACK;
 use quoin_api::v1::{self, Condition};
 use quoin_cluster::Process;
-use quoin_diagnosis::causes::alone;
 use quoin_diagnosis::words::capitalised;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +24,8 @@ struct Root {
     cause: v1::Cause,
     /// What is absent, if that is the trouble: the machine, or processes.
     absent: Vec<String>,
+    /// Whether the trouble lies between machines.
+    is_network: bool,
     /// The worst that it is or leads to; `None` if it bothers nobody.
     rank: Option<Rank>,
     consequences: Vec<Finding>,
@@ -35,7 +35,14 @@ struct Root {
 
 impl Root {
     fn new(cause: v1::Cause) -> Self {
-        Self { cause, absent: Vec::new(), rank: None, consequences: Vec::new(), volumes: BTreeMap::new() }
+        Self {
+            cause,
+            absent: Vec::new(),
+            is_network: false,
+            rank: None,
+            consequences: Vec::new(),
+            volumes: BTreeMap::new(),
+        }
     }
 
     fn worsen(&mut self, rank: Rank) {
@@ -101,15 +108,14 @@ impl<'a> Causes<'a> {
 
     /// A mere note about a process that runs, such as that it is cordoned, explains nothing.
     fn add_own(&mut self, finding: Finding, absences: &Absences) {
+        if let Subject::Links(nodes) = finding.subject.clone() {
+            let root = Root { rank: Some(finding.rank), is_network: true, ..Root::new(finding.into_cause()) };
+            return self.add_root(nodes.into_iter().map(Process::Node), root);
+        }
         let Some(process) = finding.subject.process() else { return self.rootless.push(finding) };
         let explains = finding.rank < Rank::Notable || absences.contains_key(&process);
         let rank = Some(finding.rank);
-        let mut root = Root { rank, ..Root::new(alone(finding.into_message())) };
-        // What follows for the volumes is added to the text, and must not hide behind the advice.
-        if let Some((what, how)) = root.cause.text.split_once(&format!("; {WAY_BACK}")) {
-            root.cause.advice = format!("{WAY_BACK}{how}");
-            root.cause.text = what.to_owned();
-        }
+        let mut root = Root { rank, ..Root::new(finding.into_cause()) };
         self.machines.name_of(&process).clone_into(&mut root.cause.machine);
         self.add_root(explains.then_some(process), root);
     }
@@ -149,7 +155,12 @@ impl<'a> Causes<'a> {
             let text = format!("some copies on {} are not in sync", machine.name);
             self.add_root(
                 nodes,
-                Root::new(v1::Cause { text, machine: machine.name.clone(), ..v1::Cause::default() }),
+                Root::new(v1::Cause {
+                    text,
+                    key: format!("machine/{}", machine.name),
+                    machine: machine.name.clone(),
+                    ..v1::Cause::default()
+                }),
             );
         }
     }
@@ -170,7 +181,7 @@ impl<'a> Causes<'a> {
         }
     }
 
-    /// The absences behind the worst condition of any volume, as the beginning of a sentence.
+    /// The absences or cut links behind the worst condition of any volume, as the beginning of a sentence.
     pub(super) fn lead(&self) -> Option<String> {
         let (worst, _) = self.census.worst()?;
         let mut roots: Vec<&Root> = self
@@ -179,7 +190,11 @@ impl<'a> Causes<'a> {
             .filter(|root| root.volumes.contains_key(&worst) && !root.absent.is_empty())
             .collect();
         roots.sort_by_key(|root| root.cause.since_unix_ms);
-        let first = roots.first()?;
+        let Some(first) = roots.first() else {
+            let network =
+                self.roots.iter().find(|root| root.is_network && root.volumes.contains_key(&worst))?;
+            return Some(capitalised(&network.cause.text));
+        };
         let absent: Vec<String> = roots.iter().flat_map(|root| root.absent.clone()).collect();
         let text = if roots.len() == 1 {
             first.cause.text.clone()
@@ -199,9 +214,14 @@ impl<'a> Causes<'a> {
         if scope == Scope::Worst && all.len() > ROOTS_MAX + 1 {
             let others = all.split_off(ROOTS_MAX);
             let text = format!("{} more problems with machines are not shown", others.len());
-            all.push(v1::Cause { rank: others[0].rank, text, ..v1::Cause::default() });
+            all.push(v1::Cause {
+                rank: others[0].rank,
+                text,
+                key: "cluster/machines".to_owned(),
+                ..v1::Cause::default()
+            });
         }
-        all.extend(self.rootless.into_iter().map(|finding| alone(finding.into_message())));
+        all.extend(self.rootless.into_iter().map(Finding::into_cause));
         all.sort_by_key(|cause| cause.rank);
         all
     }

@@ -47,6 +47,7 @@ impl Headline {
         let cause = v1::Cause {
             text: format!("{who} {}", what_happened(together, is_one, view.live.surroundings().unix_ms)),
             machine: name.clone(),
+            key: format!("machine/{name}"),
             node: if let [Process::Node(id)] = processes { id.0 } else { 0 },
             since_unix_ms: together.since_unix_ms,
             advice,

@@ -1,14 +1,13 @@
 //! What is wrong with certificates, tokens, and the clocks by which those expire.
 
-use super::nodes::{NO_ROOM, outlook};
+use super::nodes::outlook;
 use super::{Finding, Problem, Rank, Subject};
 use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::remark::Remark;
 use crate::view::View;
-use crate::view::members::ShutOut;
+use crate::view::members::{ShutOut, way_back};
 use quoin_cluster::Node;
-use quoin_cluster::planner::repair::Outlook;
 use quoin_types::GatewayId;
 use quoin_types::identity::{Principal, Role};
 use quoin_types::units::duration::human;
@@ -28,12 +27,9 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
 /// A storage node that is shut out, and what happens to its copies. Nothing is wrong with its disk.
 pub(super) fn of_node(view: &View<'_>, node: &Node, why: ShutOut) -> Problem {
     let name = &node.name;
-    let (rank, copies) = match view.duties.repair.outlook(node.id) {
-        Some(Outlook::NoRoom) => (Rank::Endangered, Remark::from(NO_ROOM).prefixed("; ")),
-        other => outlook(name, other),
-    };
-    let cause = format!("storage node {name} {}", why.explain(Role::StorageNode, name));
-    (rank, Remark::from_hint(&copies.prefixed(&cause).text))
+    let (rank, copies) = outlook(name, view.duties.repair.outlook(node.id));
+    let advice = way_back(Role::StorageNode, name).then(copies);
+    (rank, advice.as_advice_for(format!("storage node {name} {}", why.reason())))
 }
 
 /// The gateways that are shut out, and have volumes, have not said that they stop, or try to come back.
@@ -43,9 +39,10 @@ fn gateways(view: &View<'_>) -> Vec<Finding> {
     let found = all.iter().copied().filter_map(|id| {
         let is_silent = view.live.gateway_presence(id) == Presence::Unreachable;
         let why = view.shut_out(&Principal::new(Role::Gateway, id), is_silent)?;
-        let text =
-            format!("gateway {id} {}; {}; otherwise, ", why.reason(), view.way_back_of_gateway(id).text);
-        let remark = Remark::suggest(&text, &format!("quoin gateway forget {id}"), " frees its volumes");
+        let forget =
+            Remark::suggest("; otherwise, ", &format!("quoin gateway forget {id}"), " frees its volumes");
+        let remark =
+            view.way_back_of_gateway(id).then(forget).as_advice_for(format!("gateway {id} {}", why.reason()));
         Some(Subject::Gateway(id.clone()).has((Rank::Endangered, remark)))
     });
     let others = view.live.revoked_gateways().filter(|id| !all.contains(id));
@@ -55,8 +52,8 @@ fn gateways(view: &View<'_>) -> Vec<Finding> {
 /// Nothing depends on it, and it may be stolen, so it must not make the cluster unhealthy.
 fn returned_gateway(view: &View<'_>, id: &GatewayId) -> Option<Finding> {
     view.state.security().is_revoked(&Principal::new(Role::Gateway, id)).then(|| {
-        let what = format!("gateway {id} is running, but was revoked; ");
-        Subject::Gateway(id.clone()).has((Rank::Notable, view.way_back_of_gateway(id).prefixed(&what)))
+        let what = format!("gateway {id} is running, but was revoked");
+        Subject::Gateway(id.clone()).has((Rank::Notable, view.way_back_of_gateway(id).as_advice_for(what)))
     })
 }
 
@@ -66,7 +63,7 @@ fn movers(view: &View<'_>) -> Vec<Finding> {
         view.live.movers().values().filter(|mover| !mover.left).map(|mover| &mover.name).collect();
     let found = names.into_iter().filter_map(|name| {
         let why = view.shut_out(&Principal::new(Role::Mover, name), false)?;
-        let remark = Remark::from_hint(&format!("mover {name} {}", why.explain(Role::Mover, name)));
+        let remark = way_back(Role::Mover, name).as_advice_for(format!("mover {name} {}", why.reason()));
         Some(Subject::Mover(name.clone()).has((Rank::Notable, remark)))
     });
     found.collect()
@@ -102,7 +99,7 @@ fn refused_joins(view: &View<'_>) -> Vec<Problem> {
     let mut refused = view.live.refused_joins().filter(|(who, _)| !is_revoked(who));
     let named = refused.by_ref().take(JOINS_NAMED_MAX);
     let mut remarks: Vec<Remark> =
-        named.map(|(who, why)| Remark::from_hint(why).prefixed(&format!("{who} could not join: "))).collect();
+        named.map(|(who, why)| why.clone().prefixed(&format!("{who} could not join: "))).collect();
     let more = refused.count();
     if more > 0 {
         remarks.push(format!("{more} more could not join; the leader's log has their addresses").into());

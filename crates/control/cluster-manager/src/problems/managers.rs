@@ -22,15 +22,26 @@ pub(super) fn find(manager: &v1::Manager) -> Option<Finding> {
     }
 }
 
-/// What the failure of one machine would cost, if the managers' majority depends on it. This is no finding: a cluster
-/// may be small on purpose, and scripts expect no `problems` while nothing has failed.
-pub(super) fn weakness(managers: &[v1::Manager]) -> Option<v1::Cause> {
+/// The number of votes, and the votes of each machine without which there is no majority.
+fn needed_votes(managers: &[v1::Manager]) -> (usize, BTreeMap<&str, usize>) {
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
     for voter in managers.iter().filter(|manager| manager.role() == v1::ManagerRole::Voter) {
         *votes.entry(voter.machine.as_str()).or_default() += 1;
     }
     let voters: usize = votes.values().sum();
     votes.retain(|_, here| voters - *here < majority(voters));
+    (voters, votes)
+}
+
+/// The names of those machines.
+pub(super) fn needed_machines(managers: &[v1::Manager]) -> Vec<&str> {
+    needed_votes(managers).1.into_keys().collect()
+}
+
+/// What the failure of one machine would cost, if the managers' majority depends on it. This is no finding: a cluster
+/// may be small on purpose, and scripts expect no `problems` while nothing has failed.
+pub(super) fn weakness(managers: &[v1::Manager]) -> Option<v1::Cause> {
+    let (voters, votes) = needed_votes(managers);
     let most = *votes.values().max()?;
     let needed = votes.into_keys().collect::<Vec<_>>().join(" or ");
     let why = match voters {
@@ -47,7 +58,13 @@ pub(super) fn weakness(managers: &[v1::Manager]) -> Option<v1::Cause> {
          `quoin token create --machine --managers {}`, and `quoin manager add` one that was set up by hand",
         if most == voters { 2 } else { 1 }
     );
-    Some(v1::Cause { rank: Rank::Notable.to_message(), text, advice, ..v1::Cause::default() })
+    Some(v1::Cause {
+        rank: Rank::Notable.to_message(),
+        text,
+        advice,
+        key: "cluster/few managers".to_owned(),
+        ..v1::Cause::default()
+    })
 }
 
 #[cfg(test)]

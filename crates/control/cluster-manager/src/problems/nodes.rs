@@ -4,11 +4,10 @@ use super::{Finding, Problem, Rank, Subject, disks, in_words};
 use crate::live::NodeReport;
 use crate::remark::Remark;
 use crate::view::View;
+use crate::view::faults::Fault;
 use quoin_api::v1;
 use quoin_cluster::Node;
-use quoin_cluster::planner::repair::Outlook;
-
-pub(super) const NO_ROOM: &str = "no other machine can take its copies";
+use quoin_cluster::planner::repair::{Obstacle, Outlook};
 
 pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     let of = |node: &Node| {
@@ -29,9 +28,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
                 Some(Outlook::Empty) if let Some(volume) = view.kept_for_blocks_on(node).next() => {
                     (Rank::Endangered, format!("; {}", crate::drain::may_have_lost_blocks(volume)).into())
                 }
-                Some(Outlook::NoRoom) if !view.is_long_gone(node) => {
-                    (Rank::Endangered, format!("; {NO_ROOM}").into())
-                }
+                _ if view.is_long_gone(node) => outlook_of_lost_disk(view, node),
                 planned => outlook(&node.name, planned),
             };
             let (name, address, detail) = (&node.name, &node.data_address, &message.detail);
@@ -42,7 +39,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
             found.push((rank, outlook.prefixed(&absence)));
         }
         v1::NodeHealth::Faulty => {
-            let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
+            let (rank, outlook) = outlook_of_lost_disk(view, node);
             let outlook = match view.kept_for_blocks_on(node).next() {
                 Some(volume) => format!("; {}", crate::drain::may_have_lost_blocks(volume)).into(),
                 None if rank == Rank::Notable => Remark::from("; no volume needs it"),
@@ -54,9 +51,11 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
             found.push(super::identity::of_node(view, node, why));
         }
         v1::NodeHealth::Refused => {
-            let why = Remark::from_hint(&message.detail);
+            let why = view.live.refusal_of(node).cloned().unwrap_or_default();
             found.push((Rank::Endangered, why.prefixed(&format!("storage node {} is refused: ", node.name))));
         }
+        // `links` has one line for all of these.
+        v1::NodeHealth::Online if view.has_cut_link(node.id) => {}
         v1::NodeHealth::Online if !message.detail.is_empty() => {
             found.push((Rank::Endangered, format!("storage node {}: {}", node.name, message.detail).into()));
         }
@@ -64,8 +63,13 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
             let text = format!("storage node {} has just come online: its copies may be behind", node.name);
             found.push((Rank::Endangered, text.into()));
         }
+        v1::NodeHealth::Online if view.duties.probes.is_unreached(view.live, node) => {
+            let text = format!("storage node {}: no gateway has reached it yet", node.name);
+            found.push((Rank::Endangered, text.into()));
+        }
         v1::NodeHealth::Online | v1::NodeHealth::Unspecified => {}
     }
+    found.extend(disks::failing(view, node));
     found.extend(disks::damage(message).map(|text| (Rank::Endangered, text.into())));
     if !message.filesystem_full && view.live.node_report(node).is_some_and(NodeReport::is_full) {
         found.push((
@@ -74,12 +78,14 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
         ));
     }
     found.extend(disks::full_filesystem(message).map(|text| (Rank::Endangered, text.into())));
-    found.extend(closed(message).map(|remark| (Rank::Notable, remark)));
+    let is_paused =
+        view.duties.repair.blocked(node.id).is_some_and(|all| all.contains_key(&Obstacle::Paused));
+    found.extend(closed(message, is_paused).map(|remark| (Rank::Notable, remark)));
     found
 }
 
 /// A node that gets no new copies, so that nobody forgets it.
-fn closed(node: &v1::Node) -> Option<Remark> {
+fn closed(node: &v1::Node, is_paused: bool) -> Option<Remark> {
     let name = &node.name;
     let Some(drain) = &node.drain else {
         let is_cordoned = node.mode() == v1::NodeMode::Cordoned;
@@ -102,9 +108,24 @@ fn closed(node: &v1::Node) -> Option<Remark> {
         (0, _) => return None,
         (_, "") => format!("storage node {name} is being drained, {left}").into(),
         (_, held) => {
-            Remark::from_hint(held).prefixed(&format!("storage node {name} is being drained, {left}; "))
+            let command = if is_paused { "quoin events" } else { "" }.to_owned();
+            Remark { command, ..format!("storage node {name} is being drained, {left}; {held}").into() }
         }
     })
+}
+
+/// Like [`outlook`], for a node whose disk may be lost. H5: a new disk is offered only if the trouble is not in the network,
+/// and all volumes can do without the old one.
+pub(super) fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
+    let planned = view.duties.repair.outlook(node.id);
+    let (rank, remark) = outlook(&node.name, planned);
+    let is_cut_off =
+        view.has_cut_link(node.id) || matches!(view.fault_of(node), Some(Fault::Unreachable { .. }));
+    if planned != Some(Outlook::NoRoom) || is_cut_off || !crate::drain::is_dispensable(view, node) {
+        return (rank, remark);
+    }
+    let command = format!("quoin disk replace {}", node.name);
+    (rank, remark.then(Remark::suggest("; if its disk is lost, ", &command, " refills a new one")))
 }
 
 /// What happens to an absent node's copies, in words that follow the reason of its absence. A lost node that nobody
@@ -135,11 +156,7 @@ pub(super) fn outlook(name: &str, outlook: Option<Outlook>) -> Problem {
         Some(Outlook::NoMajority) => {
             "some of its copies cannot be rebuilt, because too few other copies work".into()
         }
-        Some(Outlook::NoRoom) => Remark::suggest(
-            &format!("{NO_ROOM}; if its disk is lost, "),
-            &format!("quoin disk replace {name}"),
-            " refills a new one",
-        ),
+        Some(Outlook::NoRoom) => "no other machine can take its copies".into(),
     };
     (Rank::Endangered, remark.prefixed("; "))
 }
@@ -152,7 +169,7 @@ mod tests {
     #[test]
     fn only_a_lost_node_that_nobody_needs_is_no_danger() {
         let told = |told| outlook("node-2", Some(told));
-        let (rank, Remark { text, command }) = told(Outlook::Empty);
+        let (rank, Remark { text, command, .. }) = told(Outlook::Empty);
         assert_eq!(command, "quoin node remove node-2");
         assert!(rank == Rank::Notable && text.contains("`quoin node remove node-2`"), "{text}");
         for (told_of, words) in [
@@ -178,11 +195,11 @@ mod tests {
         };
         let drained = |copies, detail: &str| {
             let drain = v1::NodeDrain { copies, detail: detail.into(), ..Default::default() };
-            closed(&node(v1::NodeMode::Draining, Some(drain))).unwrap().text
+            closed(&node(v1::NodeMode::Draining, Some(drain)), false).unwrap().text
         };
-        assert_eq!(closed(&node(v1::NodeMode::Open, None)), None);
+        assert_eq!(closed(&node(v1::NodeMode::Open, None), false), None);
         assert!(
-            closed(&node(v1::NodeMode::Cordoned, None))
+            closed(&node(v1::NodeMode::Cordoned, None), false)
                 .unwrap()
                 .text
                 .contains("`quoin node uncordon node-2`")

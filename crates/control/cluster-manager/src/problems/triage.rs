@@ -12,6 +12,8 @@ use std::collections::HashMap;
 /// What is the same for all volumes.
 pub(crate) struct Triage<'a> {
     absent: HashSet<NodeId>,
+    /// Whether a volume that was detached cleanly may have a problem with a node that reports.
+    has_doubts: bool,
     /// The nodes that report damage in each volume.
     damaged: HashMap<VolumeId, Vec<NodeId>>,
     online: HashMap<&'a GatewayId, &'a GatewayReport>,
@@ -34,6 +36,7 @@ impl<'a> Triage<'a> {
         }
         Self {
             damaged,
+            has_doubts: view.has_doubts() || !view.duties.links.cuts().is_empty(),
             absent: absent.map(|node| node.id).collect(),
             online: view.live.online_gateways().collect(),
             view: *view,
@@ -85,11 +88,18 @@ impl<'a> Triage<'a> {
         }
         let differs = volume.comparison.as_ref().is_some_and(|last| !last.undecided.is_empty());
         let may_be_behind = match &volume.attachment {
-            None => volume.dirty,
+            None => {
+                let is_in_doubt =
+                    |node: &NodeId| self.view.is_doubted_by(volume, *node) || self.view.has_cut_link(*node);
+                volume.dirty || (self.has_doubts && outline.nodes.iter().any(is_in_doubt))
+            }
             Some(attachment) => {
                 let Some(gateway) = self.online.get(&attachment.gateway) else { return Some(Rank::Stalled) };
                 match gateway.attachments.get(&volume.id).filter(|report| report.epoch == attachment.epoch) {
-                    Some(report) if !report.available && !attachment.purpose.is_steward() => {
+                    Some(report)
+                        if (!report.available || self.view.hangs(report))
+                            && !attachment.purpose.is_steward() =>
+                    {
                         return Some(Rank::Stalled);
                     }
                     report => !report.is_some_and(|report| report.has_all_in_sync(outline)),

@@ -1,11 +1,12 @@
 //! Copies that are unusable although their storage nodes report.
 
-use super::nodes::outlook;
+use super::nodes::outlook_of_lost_disk;
 use super::{Finding, Rank, Subject, in_words};
 use crate::duties::Trouble;
 use crate::remark::Remark;
 use crate::view::View;
 use quoin_cluster::planner::repair::Outlook;
+use quoin_cluster::{Node, Process};
 use quoin_types::{NodeId, VolumeId};
 use std::collections::BTreeMap;
 
@@ -24,9 +25,9 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     let nodes = nodes.filter(|node| node.health.is_online() && view.fault_of(node).is_none());
     let of_node = nodes.filter_map(|node| {
         let (rank, remark) = match (worst.get(&node.id), view.duties.repair.outlook_while_working(node.id)) {
-            (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, &node.name, *count, trouble)),
+            (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, node, *count, trouble)),
             (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being rebuilt".into()),
-            (None, blocked @ Some(_)) => (Rank::Endangered, outlook(&node.name, blocked).1.prefixed("it has lost copies")),
+            (None, Some(_)) => (Rank::Endangered, outlook_of_lost_disk(view, node).1.prefixed("it has lost copies")),
             (None, None) => {
                 let setback = view.duties.setbacks.on(node.id)?;
                 let text = format!(
@@ -37,16 +38,17 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
                 (Rank::Notable, text.into())
             }
         };
-        Some(Subject::Node(node.id).has((rank, remark.prefixed(&format!("storage node {}: ", node.name)))))
+        let finding = Subject::Node(node.id).has((rank, remark.prefixed(&format!("storage node {}: ", node.name))));
+        Some(finding.because_of(view.has_cut_link(node.id).then_some(Process::Node(node.id)).as_slice()))
     });
     of_node.collect()
 }
 
-fn troubled(view: &View<'_>, node: &str, count: usize, trouble: &Trouble) -> Remark {
+fn troubled(view: &View<'_>, node: &Node, count: usize, trouble: &Trouble) -> Remark {
     let (volume, time) = (volume(view, trouble.segment.volume), in_words(trouble.idle));
     let left = trouble.limit.saturating_sub(trouble.idle);
     let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
-        (true, true) => ("copy", outlook(node, view.duties.repair.outlook(trouble.node)).1),
+        (true, true) => ("copy", outlook_of_lost_disk(view, node).1),
         (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left)).into()),
         (false, _) => ("new copy", format!("; it will be cancelled in {}", in_words(left)).into()),
     };

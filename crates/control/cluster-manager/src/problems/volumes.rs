@@ -1,7 +1,9 @@
 //! What is wrong with volumes.
 
 use super::blame::{self, Blame};
-use super::{Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, losses, lost_blocks, sources};
+use super::{
+    Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, in_words, losses, lost_blocks, sources,
+};
 use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::remark::Remark;
@@ -75,9 +77,12 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Find
         lost_blocks::lost(view, volume, message).map(own),
         lost_blocks::undecided(volume).map(own),
         behind(view, volume, message).map(|problem| own(problem).because_of(why_behind.unwrap_or_default())),
+        cut_off(view, volume).map(|problem| own(problem).because_of(&blame.lost)),
         on_one_machine(view, volume, message).map(own),
         too_few(view, volume).map(|problem| own(problem).because_of(&blame.lost)),
-        unavailable(message).map(|problem| own(problem).because_of(&blame.for_stall(lacks_majority))),
+        unavailable(message)
+            .or_else(|| hanging(view, volume))
+            .map(|problem| own(problem).because_of(&blame.for_stall(lacks_majority))),
         losses::salvaged(volume).or_else(|| lossy(volume)).map(own),
         fencing(view, volume).map(own),
         sources::find(view, volume, message).map(|problem| own(problem).because_of(&of_sources)),
@@ -134,7 +139,7 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
     let Some(attachment) = &volume.attachment else {
         // The state does not say why: a gateway may have failed, but a repair, a salvage or a rebuild leaves this, too.
         let text = format!("volume {name}: its copies may differ, and no gateway has checked them yet");
-        return volume.dirty.then_some((Rank::Endangered, text.into()));
+        return message.unchecked.then_some((Rank::Endangered, text.into()));
     };
     if let Some(gateway) = message.silent_gateway() {
         let text = format!(
@@ -256,6 +261,29 @@ fn unavailable(volume: &v1::Volume) -> Option<Problem> {
     }
     let detail = if attachment.detail.is_empty() { "no reason given" } else { &attachment.detail };
     Some((Rank::Stalled, format!("volume {} is not available: {detail}", volume.name).into()))
+}
+
+/// H4: the last resort for a fault that nothing else has found.
+fn hanging(view: &View<'_>, volume: &Volume) -> Option<Problem> {
+    let waiting = view.live.current_report(volume).filter(|report| view.hangs(report))?.waiting;
+    let text = format!("volume {}: a request has been waiting for {}; ", volume.name, in_words(waiting));
+    Some((
+        Rank::Stalled,
+        Remark::suggest(&text, &format!("quoin volume why-slow {}", volume.name), " says what for"),
+    ))
+}
+
+/// H3: a detached volume may be opened at any gateway.
+fn cut_off(view: &View<'_>, volume: &Volume) -> Option<Problem> {
+    let nodes = blame::cut_off_nodes(view, volume);
+    (volume.attachment.is_none() && !nodes.is_empty()).then(|| {
+        let text = format!(
+            "volume {}: not every gateway can reach its copies on {}",
+            volume.name,
+            names(view, &nodes)
+        );
+        (Rank::Endangered, text.into())
+    })
 }
 
 fn lossy(volume: &Volume) -> Option<Problem> {

@@ -5,11 +5,14 @@
 //! hastens one.
 
 use super::View;
+use crate::excluded::first_few;
+use crate::live::AttachmentReport;
 use quoin_cluster::Node;
+use quoin_types::NodeId;
 use std::fmt;
 use std::time::Duration;
 
-/// A disk hangs if it has not answered a request for this many heartbeats.
+/// A disk or a volume hangs if it has not answered a request for this many heartbeats.
 const HANGS_AFTER: u32 = 30;
 
 /// Why a node does not work.
@@ -46,6 +49,26 @@ impl View<'_> {
     /// Why a node does not work although it reports.
     pub(crate) fn fault_of(&self, node: &Node) -> Option<Fault> {
         self.oldest_fault(node).map(|(fault, _)| fault)
+    }
+
+    /// H3: whether some gateways cannot reach a node. The fault may lie at either end, or between them.
+    pub(crate) fn has_cut_link(&self, node: NodeId) -> bool {
+        self.duties.links.cuts().contains_key(&node)
+    }
+
+    /// The same in words.
+    pub(crate) fn cut_off_from(&self, node: NodeId) -> Option<String> {
+        let names: Vec<String> = self.duties.links.cuts().get(&node)?.keys().map(|id| id.0.clone()).collect();
+        Some(format!(
+            "cut off from {} {}",
+            if names.len() == 1 { "gateway" } else { "gateways" },
+            first_few(&names)
+        ))
+    }
+
+    /// H4: whether a client has waited too long, whatever the reason.
+    pub(crate) fn hangs(&self, report: &AttachmentReport) -> bool {
+        report.waiting >= self.live.interval() * HANGS_AFTER
     }
 
     /// How many storage nodes report but do not work.

@@ -49,6 +49,7 @@ impl View<'_> {
                     && !volume.dirty
                     && copy.state() == v1::ReplicaState::Ready
                     && !self.is_doubted_by(volume, NodeId(copy.node))
+                    && !self.has_cut_link(NodeId(copy.node))
             }
             health => health == v1::ReplicaHealth::InSync,
         }

@@ -13,7 +13,7 @@ use quoin_types::{GatewayId, NodeId};
 use std::collections::BTreeSet;
 
 /// How the advice for a process that is shut out begins.
-pub(crate) const WAY_BACK: &str = "to let it back in";
+const WAY_BACK: &str = "to let it back in";
 
 /// Why a process cannot take part, whether it runs or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,14 +31,10 @@ impl ShutOut {
             Self::NotJoined => "has no certificate that the managers know of",
         }
     }
-
-    /// The same, with the way back in.
-    pub(crate) fn explain(self, role: Role, name: &str) -> String {
-        format!("{}; {}", self.reason(), way_back(role, name).text)
-    }
 }
 
-fn way_back(role: Role, name: &str) -> Remark {
+/// How a process that is shut out gets back in.
+pub(crate) fn way_back(role: Role, name: &str) -> Remark {
     let command = format!("quoin token create --role {role} --name {name}");
     Remark::suggest(&format!("{WAY_BACK}, save a token from "), &command, " in its `join` file")
 }

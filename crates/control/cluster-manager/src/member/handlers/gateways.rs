@@ -217,13 +217,14 @@ pub(crate) fn heartbeat(
                     return Ok(name_refused(by, cx));
                 }
             }
-            cx.duties.probes.record(&gateway, &request.probed, cx.live.now());
+            cx.duties.probes.record(&gateway, &request.machine, &request.probed, cx.live.now());
+            cx.duties.links.record(cx.state, cx.live, &gateway, &request.probed);
             cx.live.record_gateway_report(instance_id(&request.instance)?, request);
             cx.live.record_key_results(&gateway, &request.key_results);
             // N8: clients wait for the leader's next step.
             let paused = request.attachments.iter().filter(|report| !report.pauses.is_empty());
             let mut paused = paused.filter_map(|report| cx.state.volumes().get(&VolumeId(report.volume)));
-            cx.hurry = paused.any(Volume::is_in_unfinished_group);
+            cx.hurry = paused.any(Volume::is_in_unfinished_group) || !request.stranded.is_empty();
         }
         Trigger::Applied(result) => drop(result?),
         Trigger::Current | Trigger::Recheck(_) => {}
@@ -235,7 +236,7 @@ pub(crate) fn heartbeat(
         None => Ok(Step::Answer(v1::HeartbeatReply {
             known: true,
             takes_packed: cx.state.supports(Feature::PackedReports),
-            probe: cx.duties.probes.take_assigned(&GatewayId(request.gateway.clone())),
+            probe: next_probes(&GatewayId(request.gateway.clone()), cx),
             key_orders: cx.live.key_orders_for(&GatewayId(request.gateway.clone())),
             questions: cx.live.questions_for(Role::Gateway, &request.gateway),
             stamp: Some(cx.live.stamp()),
@@ -243,6 +244,11 @@ pub(crate) fn heartbeat(
             ..heartbeat_reply(cx)
         })),
     }
+}
+
+fn next_probes(gateway: &GatewayId, cx: &mut Context<'_>) -> Vec<v1::Probe> {
+    let of_nodes = cx.duties.probes.take_assigned(gateway);
+    cx.duties.links.add_assigned(gateway, of_nodes)
 }
 
 /// The answer to a gateway that may not use its name, or not yet.

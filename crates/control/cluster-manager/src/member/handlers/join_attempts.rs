@@ -2,6 +2,7 @@
 
 use super::{Context, Next, Refused, Step, joining};
 use crate::member::Caller;
+use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::{RefusalKind, rules};
 use quoin_types::identity::{Principal, Role};
@@ -26,18 +27,13 @@ fn claimed_name(request: &v1::JoinRequest) -> String {
     }
 }
 
-fn reason(
-    request: &v1::JoinRequest,
-    caller: &Caller,
-    Refused { kind, message, hint, .. }: &Refused,
-) -> String {
-    match kind {
+fn reason(request: &v1::JoinRequest, caller: &Caller, refused: &Refused) -> Remark {
+    match refused.kind {
         _ if request.secret.is_empty() && !matches!(caller, Caller::Vouched(_)) => {
-            "it has neither a token nor a service account that may join; its log says more".to_owned()
+            "it has neither a token nor a service account that may join; its log says more".into()
         }
         // These messages may quote the request.
-        RefusalKind::Invalid => "its request is not valid; its log says more".to_owned(),
-        _ if hint.is_empty() => message.clone(),
-        _ => format!("{message}; {hint}"),
+        RefusalKind::Invalid => "its request is not valid; its log says more".into(),
+        _ => refused.remark(),
     }
 }

@@ -23,12 +23,8 @@ pub(crate) fn register(
         && refused.kind == RefusalKind::Precondition
         && check_member_name(&request.name, "a node").is_ok()
     {
-        let mut why = refused.message.lines().next().unwrap_or_default().to_owned();
-        // The node's own log is often harder to reach than `quoin status`.
-        if !refused.hint.is_empty() {
-            why = format!("{why}; {}", refused.hint);
-        }
-        tracing::warn!(node = request.name, why, "a storage node is refused");
+        let why = refused.remark();
+        tracing::warn!(node = request.name, why = why.text, "a storage node is refused");
         cx.live.node_refused(&request.name, cx.state.node_named(&request.name).map(|node| node.id), why);
     }
     result

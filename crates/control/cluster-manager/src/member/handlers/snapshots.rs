@@ -55,6 +55,7 @@ pub(super) fn check_memory(volumes: &[&Volume], cx: &Context<'_>) -> Result<(), 
             return Err(Refused {
                 kind: RefusalKind::Exhausted,
                 code: "too_many_snapshots_on_node",
+                command: "",
                 message: format!(
                     "storage node {} has memory for {} snapshots of segments, and this would be more",
                     node.name, limit.snapshots_max
