@@ -225,3 +225,20 @@ fn members_speak_only_for_themselves() {
         });
     }
 }
+
+#[test]
+fn a_manager_only_tries_the_ports_of_members() {
+    let roles = Roles::start();
+    let stranger = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let manager = roles.managers.split(',').next().unwrap();
+    let addresses = vec![stranger.local_addr().unwrap().to_string(), manager.to_owned()];
+    let credentials = visitors::credentials(&visitors::authority(&roles), Gateway, "visitor");
+    let reply = block_on(async {
+        let mut client =
+            cluster_client(channel(manager, Manager, &visitors::security(&roles, Some(credentials))));
+        client.try_ports(v1::TryPortsRequest { addresses }).await.unwrap().into_inner()
+    });
+    assert_eq!(reply.errors, BTreeMap::from([(manager.to_owned(), String::new())]));
+    stranger.set_nonblocking(true).unwrap();
+    assert!(stranger.accept().is_err());
+}

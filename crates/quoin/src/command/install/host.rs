@@ -10,6 +10,7 @@ use quoin_attach::filesystem::system;
 use quoin_disk::draft::{Draft, Options};
 use quoin_rpc::is_unreachable;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
@@ -27,6 +28,7 @@ pub(super) struct Host {
     pub(super) output: Output,
     patience: Duration,
     steps: RefCell<Vec<String>>,
+    warned: RefCell<BTreeSet<String>>,
     /// The directory of the settings, locked against other commands.
     config_dir: Option<File>,
 }
@@ -39,6 +41,7 @@ impl Host {
             output,
             patience: args.wait.0,
             steps: RefCell::default(),
+            warned: RefCell::default(),
             config_dir: None,
         }
     }
@@ -76,6 +79,15 @@ impl Host {
         }
         self.steps.borrow_mut().push(text);
         !self.is_dry_run
+    }
+
+    /// Prints those of the warnings that are new, and one hint for them all.
+    pub(super) fn warn(&self, warnings: &[String], hint: &str) {
+        let new = warnings.iter().filter(|text| self.warned.borrow_mut().insert(String::clone(text)));
+        let lines: Vec<String> = new.map(|text| format!("warning: {text}\n")).collect();
+        if self.output == Output::Table && !lines.is_empty() {
+            let _ = writeln!(io::stderr(), "{}  hint: {hint}", lines.concat());
+        }
     }
 
     pub(super) fn run(&self, program: &str, arguments: &[&str]) -> Result<(), Failure> {

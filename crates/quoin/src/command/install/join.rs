@@ -5,7 +5,7 @@ use super::membership::{self, Standing};
 use super::record::Record;
 use super::roles::{self, Place};
 use super::settings::Managers;
-use super::{MachineArgs, StepArgs, paste};
+use super::{MachineArgs, StepArgs, paste, ports};
 use crate::cli::Output;
 use crate::failure::Failure;
 use crate::options::membership::{is_token, not_a_file};
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: JoinArgs) -> Result<(), Failure> {
         place.managers.insert(number, record.manager_address());
     }
     if record.is_witness {
-        return finish_witness(host, &record, &place);
+        return finish_witness(host, &record, &place).await;
     }
     roles::start_gateway(&host, &record, &place.managers).await?;
     roles::update_managers(&host, &place.managers)?;
@@ -83,10 +83,18 @@ pub(crate) async fn run(args: JoinArgs) -> Result<(), Failure> {
     if record.disks.is_empty() {
         text += "Next, run `quoin disk add DEVICE` for each disk here. After a reinstall, add --reuse to keep the data.\n";
     }
-    host.finish(&text, place.to_json(&record))
+    finish(host, &record, &place, text).await
 }
 
-fn finish_witness(host: Host, record: &Record, place: &Place) -> Result<(), Failure> {
+async fn finish(host: Host, record: &Record, place: &Place, text: String) -> Result<(), Failure> {
+    let warnings = ports::check(&host, record).await;
+    let text = text + ports::reminder(&warnings);
+    let mut json = place.to_json(record);
+    json["warnings"] = warnings.into();
+    host.finish(&text, json)
+}
+
+async fn finish_witness(host: Host, record: &Record, place: &Place) -> Result<(), Failure> {
     let Record { name, address, .. } = record;
     let number = place.manager.ok_or_else(|| {
         Failure::failed("a witness needs a token that admits a cluster manager")
@@ -99,7 +107,7 @@ fn finish_witness(host: Host, record: &Record, place: &Place) -> Result<(), Fail
          With disks on two servers, new volumes get two copies.\n{RISK_OF_ONE_ALONE}\n{}",
         roles::warn_of_few(place.managers.len())
     );
-    host.finish(&text, place.to_json(record))
+    finish(host, record, place, text).await
 }
 
 /// Uses a token if the machine needs one or is given one.

@@ -13,6 +13,7 @@ pub(crate) mod join;
 pub(crate) mod leave;
 mod membership;
 mod paste;
+mod ports;
 mod record;
 #[cfg(test)]
 mod released;

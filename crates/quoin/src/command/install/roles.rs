@@ -4,7 +4,7 @@ use super::host::{self, Host};
 use super::record::Record;
 use super::service::Service;
 use super::settings::{self, CA_FILE, Managers};
-use super::{CONFIG_DIR, membership};
+use super::{CONFIG_DIR, membership, ports};
 use crate::client::Cluster;
 use crate::failure::Failure;
 use quoin_api::v1::{AddManagerRequest, FetchAuthoritiesRequest, ReplaceManagerRequest};
@@ -69,9 +69,12 @@ pub(super) async fn add_manager(
     if host.step(format!("let the manager at {address} catch up and vote")) {
         let client = membership::as_admin(host)?;
         let has_moved = managers.get(&id).is_some_and(|known| *known != address);
+        // Behind a firewall this waits in vain, so the operator hears of it first.
+        let mut hints = ports::check(host, record).await;
+        hints.insert(0, format!("the other managers must be able to reach {address}"));
         host.until(async || {
             let address = address.clone();
-            let hint = format!("the other managers must be able to reach {address}");
+            let hint = hints.join("; ");
             let answer = match has_moved {
                 true => client.ask(Cluster::replace_manager, ReplaceManagerRequest { id, address }).await,
                 false => client.ask(Cluster::add_manager, AddManagerRequest { id, address }).await,

@@ -8,13 +8,13 @@ mod source;
 use super::host::{Host, cannot, output_of};
 use super::record::{Disk, Record};
 use super::service::Service;
-use super::{StepArgs, membership, roles, settings};
-use crate::cli::{ClientArgs, Output};
+use super::{StepArgs, membership, ports, roles, settings};
+use crate::cli::ClientArgs;
 use crate::command::node::lookup;
 use crate::failure::Failure;
+use crate::transient;
 use crate::units::size::Size;
 use crate::view::words;
-use crate::{check, transient};
 use clap::Args;
 use facts::Facts;
 use quoin_api::v1::{Node, NodeHealth};
@@ -75,9 +75,7 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     let (mut disk, retired) =
         Facts { args: &args, record: &record, source: &source, own: &found.nodes, all: &all }.decide()?;
     let warning = transient::System::read().warning(Path::new(&source.path));
-    if let Some(warning) = warning.as_ref().filter(|_| host.output == Output::Table) {
-        check::warn(format_args!("{warning}\n  hint: {TRANSIENT_HINT}"));
-    }
+    host.warn(warning.as_slice(), TRANSIENT_HINT);
     for former in &retired {
         retire(&host, former, &disk)?;
     }
@@ -102,13 +100,15 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     disk.is_added = true;
     note(&host, &mut record, &disk)?;
     let all = host.until(async || lookup::all(&client).await).await?;
+    let closed = ports::check(&host, &record).await;
     let directory = service.data_dir().display().to_string();
-    let next = next_step(&all, found.has_witness);
+    let next = ports::reminder(&closed).to_owned() + &next_step(&all, found.has_witness);
+    let warnings: Vec<String> = warning.into_iter().chain(closed).collect();
     let text = format!("Storage node {name} runs on {}, at port {}.\n{next}", source.path, disk.port);
     let address = format!("{}:{}", record.address, disk.port);
     host.finish(
         &text,
-        json!({ "node": name, "directory": directory, "address": address, "warnings": warning.as_slice() }),
+        json!({ "node": name, "directory": directory, "address": address, "warnings": warnings }),
     )
 }
 
