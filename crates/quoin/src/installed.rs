@@ -108,6 +108,11 @@ fn learned(dir: &Path, configured: &[String]) -> Option<Vec<String>> {
     is_same_cluster.then_some(known.members)
 }
 
+/// Whether `dir` has the file of any role, even a broken one.
+pub(crate) fn has_roles(dir: &Path) -> bool {
+    role_files(dir).is_ok_and(|files| !files.is_empty())
+}
+
 fn role_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let is_role = |name: &str| {
         let roles = ["cluster-manager", "gateway", "mover", "storage-node"];

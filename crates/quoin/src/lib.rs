@@ -21,6 +21,8 @@ mod systemd;
 mod transient;
 mod view;
 
+use cli::{Cli, Command};
+use command::status_check;
 use failure::Failure;
 use quoin_types::units;
 use std::ffi::OsString;
@@ -34,9 +36,13 @@ pub fn run() -> ExitCode {
     let as_json = asks_for_json(&words);
     let parsed = cli::parse(&mut cli::program(), &words);
     let result = match parsed {
+        Ok((Cli { command: Command::Status(args) }, _)) if args.check => return status_check::run(&args),
         Ok((cli, matches)) => command::run(cli, &matches),
         // `--help` and `--version` come as errors, too; clap knows how to print them.
         Err(error) if !error.use_stderr() => error.exit(),
+        Err(error) if status_check::is_meant_by(&words) => {
+            return status_check::refuse(&error.into(), as_json);
+        }
         Err(error) => Err(Failure::from(error)),
     };
     match result {

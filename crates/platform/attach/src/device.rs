@@ -246,6 +246,11 @@ impl Places {
         lock::holder(&self.run, volume)
     }
 
+    /// Whether a volume is known to have lost its process. Another user or a container may just not see that process.
+    pub fn is_abandoned(&self, volume: &str) -> bool {
+        lock::is_free(&self.run, volume)
+    }
+
     /// Whether any program has attached something as this device.
     pub(crate) fn is_connected(&self, device: Device) -> bool {
         ["pid", "backend"].iter().any(|file| self.directory(device).join(file).exists())

@@ -44,6 +44,11 @@ pub(crate) fn holder(directory: &Path, volume: &str) -> Option<u32> {
     io::read_to_string(file).ok()?.trim().parse().ok()
 }
 
+/// Whether a volume's lock can be seen, and nobody holds it.
+pub(crate) fn is_free(directory: &Path, volume: &str) -> bool {
+    File::open(path(directory, volume)).is_ok_and(|file| !is_held(&file))
+}
+
 /// If the lock is free, this holds a shared one until the file is closed.
 fn is_held(file: &File) -> bool {
     matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock))

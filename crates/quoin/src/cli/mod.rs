@@ -85,6 +85,8 @@ pub(crate) enum Command {
     Login(command::login::LoginArgs),
     /// Show the health of the cluster and of every copy of every volume
     Status(command::status::StatusArgs),
+    /// Send alerts by mail or through a command of yours, or test that
+    Alerts(WithClient<command::alerts::Command>),
     /// Show the rates and latencies of the busiest volumes or disks
     Top(command::top::TopArgs),
     /// Test the cluster with a checked load, faults or a power cut

@@ -1,6 +1,7 @@
 //! The commands, grouped by noun. Each folder declares its subcommands in its `mod.rs`, and has a file for each. A
 //! command returns a [`Report`] to print, or a [`Failure`].
 
+pub(crate) mod alerts;
 pub(crate) mod attach;
 pub(crate) mod backup;
 pub(crate) mod cluster;
@@ -19,6 +20,7 @@ pub(crate) mod install;
 pub(crate) mod key;
 mod keys;
 mod labels;
+mod local_disks;
 pub(crate) mod login;
 pub(crate) mod man_pages;
 pub(crate) mod manager;
@@ -31,6 +33,7 @@ pub(crate) mod shutdown;
 pub(crate) mod snapshot;
 pub(crate) mod standby;
 pub(crate) mod status;
+pub(crate) mod status_check;
 pub(crate) mod support_bundle;
 pub(crate) mod token;
 pub(crate) mod top;
@@ -71,6 +74,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Token(args) => token::run(args),
         Command::Login(args) => block_on(login::run(args)),
         Command::Status(args) => block_on(status::run(args)),
+        Command::Alerts(args) => block_on(alerts::run(args)),
         Command::Top(args) => block_on(top::run(args)),
         Command::Drill(args) => block_on(Box::pin(drill::run(*args))),
         Command::Console(args) => console::run(args),

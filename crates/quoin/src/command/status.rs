@@ -1,5 +1,6 @@
 //! `quoin status`.
 
+use super::local_disks;
 use super::wait::{Progress, wait_until};
 use super::watch::watch;
 use crate::cli::ClientArgs;
@@ -16,16 +17,20 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
-    client: ClientArgs,
+    pub(super) client: ClientArgs,
     /// Refresh every second until Ctrl-C
     #[arg(long)]
     watch: bool,
     /// Wait until the cluster is healthy: any one machine may stop without clients noticing. --wait=10m sets a limit
-    #[arg(long, value_name = "DURATION", conflicts_with = "watch")]
+    #[arg(long, value_name = "DURATION", conflicts_with = "watch", group = "limited")]
     wait: Option<Option<Period>>,
-    /// The former way to give --wait a time
-    #[arg(long, value_name = "DURATION", requires = "wait", hide = true)]
-    timeout: Option<Period>,
+    /// Print one line, and exit like a plugin of Nagios: 0 healthy, 1 warnings, 2 not healthy or no answer, 3 unknown
+    #[arg(long, conflicts_with = "watch", group = "limited")]
+    pub(crate) check: bool,
+    // It is also the former way to give --wait a time.
+    /// How long --check waits for the managers [default: 9s]
+    #[arg(long, value_name = "DURATION", requires = "limited")]
+    pub(super) timeout: Option<Period>,
 }
 
 pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
@@ -41,14 +46,25 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
 }
 
 async fn ask(client: &Client) -> Result<ClusterStatus, Failure> {
-    let request = GetStatusRequest { brief: !client.is_json() };
-    match client.ask(Cluster::get_status, request).await {
+    let mut status = ask_managers(client, !client.is_json()).await?;
+    local_disks::add_to(&mut status);
+    Ok(status)
+}
+
+/// The status without what only this machine knows.
+pub(super) async fn ask_managers(client: &Client, brief: bool) -> Result<ClusterStatus, Failure> {
+    match client.ask(Cluster::get_status, GetStatusRequest { brief }).await {
         Err(status) if Refusal::from(&status).code == "no_leader" => {
             let managers = client.ask(Cluster::list_managers, ListManagersRequest {}).await.ok();
             Err(managers.as_ref().and_then(no_leader).unwrap_or_else(|| status.into()))
         }
         answer => Ok(answer?),
     }
+}
+
+pub(super) fn too_late(limit: Duration) -> Failure {
+    Failure::unavailable(format!("the cluster managers have not answered within {}", Period(limit)))
+        .hint("a majority of them must be running; `quoin manager list` shows the details")
 }
 
 /// Why the managers have no leader; `None` if they have one by now.

@@ -225,3 +225,25 @@ fn a_configuration_file_without_a_mark_must_be_utf_8() {
         );
     }
 }
+
+#[test]
+fn a_check_that_gets_no_status_is_one_line_with_a_code_of_nagios() {
+    let directory = tempfile::tempdir().unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let hangs = format!("--timeout 100ms --manager {}", silent.local_addr().unwrap());
+    for (flags, code, start) in [
+        ("", 3, "QUOIN UNKNOWN: no cluster manager is known"),
+        ("--nonsense", 3, "QUOIN UNKNOWN: unexpected argument"),
+        ("--wait", 3, "QUOIN UNKNOWN: "),
+        (hangs.as_str(), 2, "QUOIN CRITICAL: the cluster managers have not answered"),
+    ] {
+        let ran = quoin(directory.path())
+            .args(["status", "--check"])
+            .args(flags.split_whitespace())
+            .output()
+            .unwrap();
+        let said = String::from_utf8(ran.stdout).unwrap();
+        assert!(said.starts_with(start) && said.lines().count() == 1, "{flags}: {said}");
+        assert_eq!(ran.status.code(), Some(code), "{flags}");
+    }
+}

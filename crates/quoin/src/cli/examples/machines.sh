@@ -36,3 +36,9 @@ quoin drill
 
 # Also kill, freeze and cut off one machine at a time
 quoin drill --faults quoin-faults-ssh
+
+# See whether alerts from this machine reach you
+quoin alerts test
+
+# One line and an exit code, for Nagios or Icinga
+quoin status --check
