@@ -37,6 +37,7 @@ fn a_cluster_runs_from_the_tarball_that_is_installed_by_the_manual() {
         "share/doc/quoin/deploy/config/mover.toml",
         "share/doc/quoin/deploy/config/nbd-access.toml",
         "lib/systemd/system/quoin-attach-daemon.service",
+        "lib/systemd/system/quoin-alerts.timer",
         "lib/ocf/resource.d/quoin/volume",
         "lib/systemd/system/quoin-console.service",
         "lib/systemd/system/quoin-gateway.service",

@@ -1,5 +1,6 @@
 //! The package and its units, on machines with real systemd.
 
+mod alerts;
 mod by_hand;
 mod check_config;
 mod drill;
