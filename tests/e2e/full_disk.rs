@@ -143,6 +143,24 @@ fn node_that_writes_can_do_without(dev: &Dev) -> u32 {
 }
 
 #[test]
+fn nodes_on_one_filesystem_have_no_more_free_space_together_than_it_has() {
+    let mut dev = Dev::start(&[]);
+    dev.until_healthy();
+    dev.interrupt().ok();
+    let small = Small::mount();
+    move_data(&dev, &small, "storage-node");
+    dev.start_again(&[]);
+    until("the free space to be that of the filesystem", PATIENCE, || {
+        let status = dev.status();
+        let free = status["space"]["free_bytes"].as_u64().unwrap() / MIB;
+        let fits = status["healthy"] == true && (FILESYSTEM_MIB / 2..FILESYSTEM_MIB).contains(&free);
+        if fits { Ok(()) } else { Err(format!("{free} MiB")) }
+    });
+    let said = dev.quoin(&["status", "--without", "node-1,node-2"]).stdout;
+    assert!(said.contains("1 of 1 volume would stop") && said.contains(": vol1"), "{said}");
+}
+
+#[test]
 fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again() {
     let mut dev = Dev::start_with_defaults(&["--secure", "--size", &format!("{VOLUME_MIB}MiB")]);
     dev.until_healthy();

@@ -25,7 +25,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         "Cluster",
         "GetVolume ListVolumes GetCapacity ListSnapshots ListGateways ListNodes GetNode GetStatus GetLastKnown ListManagers ListEvents \
          GetQuotas ListPolicies GetFilesystems ListBackupJobs FindRepository ListDueDrills ListStandbys Measure \
-         ListVolumeSummaries GetUsage CheckSharing",
+         ListVolumeSummaries GetUsage CheckSharing ForecastLoss",
     ),
     (&[Admin, Controller, Gateway, Mover], "Cluster", "Locate"),
     (&[Admin, Controller, Gateway], "Cluster", "SetContent ReportFilesystem"),

@@ -4,7 +4,7 @@
 //! `raft` owns raft-rs, the log on disk and the state machine.
 //!
 //! A `leader` also keeps what storage nodes and gateways have reported (`live`), and acts on it (`duties`). A [`view`]
-//! combines both with the state; `machines`, `remains`, `safety` and `stopping` draw conclusions from it, and
+//! combines both with the state; `machines`, `remains`, `safety`, `stopping` and [`forecast`] draw conclusions, and
 //! `problems` puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], storage
 //! nodes and gateways through [`watch`], and readers of snapshots through [`location`]. `quoin_manager_shell` runs it.
 
@@ -13,6 +13,7 @@ pub mod capacity;
 mod drain;
 mod duties;
 mod excluded;
+pub mod forecast;
 mod identity;
 mod leader;
 pub mod lists;

@@ -51,6 +51,11 @@ impl Load {
 }
 
 impl Node {
+    /// Its capacity, as far as its filesystem has room for it.
+    pub fn usable_bytes(&self) -> u64 {
+        self.capacity_bytes.saturating_sub(self.unbacked_bytes)
+    }
+
     /// Its `used_bytes`, unless that is only 0 because it has not reported to this leader.
     pub fn reported_used_bytes(&self) -> Option<u64> {
         // Older managers send no `free_bytes`, but they explain every node from which they have no report.

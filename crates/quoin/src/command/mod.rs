@@ -40,6 +40,7 @@ pub(crate) mod top;
 pub(crate) mod volume;
 mod wait;
 mod watch;
+mod without;
 
 use crate::check::{self, Check};
 use crate::cli::{Cli, ClientArgs, Command};

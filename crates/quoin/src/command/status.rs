@@ -27,6 +27,10 @@ pub(crate) struct StatusArgs {
     /// Print one line, and exit like a plugin of Nagios: 0 healthy, 1 warnings, 2 not healthy or no answer, 3 unknown
     #[arg(long, conflicts_with = "watch", group = "limited")]
     pub(crate) check: bool,
+    /// Show what would happen if these machines or zones failed. Nothing is changed
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',', num_args = 1..)]
+    #[arg(conflicts_with_all = ["watch", "wait", "check", "timeout"])]
+    without: Vec<String>,
     // It is also the former way to give --wait a time.
     /// How long --check waits for the managers [default: 9s]
     #[arg(long, value_name = "DURATION", requires = "limited")]
@@ -35,6 +39,9 @@ pub(crate) struct StatusArgs {
 
 pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
     let client = &Client::new(&args.client)?;
+    if !args.without.is_empty() {
+        return super::without::run(client, args.without).await;
+    }
     if args.watch {
         return watch(client, async || Ok(report(client, &ask(client).await?))).await;
     }

@@ -7,8 +7,8 @@ use prost::Message as _;
 use quoin_api::v1;
 use quoin_cluster::commands::SetNodeMode;
 use quoin_cluster::{Command, Mode};
-use quoin_cluster_manager::lists;
 use quoin_cluster_manager::member::Request;
+use quoin_cluster_manager::{forecast, lists};
 use quoin_disk::OsDir;
 use quoin_fleet::{Fleet, Layout, Meter};
 use quoin_os::clock;
@@ -112,6 +112,19 @@ fn answers(fleet: &mut Fleet) {
         leader.gateway_view(&GatewayId("gateway-1".to_owned())).encode_to_vec()
     });
     answer("a storage node's whole list", &|| leader.node_view(NodeId(1), disk).encode_to_vec());
+    for names in ["machine-1", "zone-1", "zone-1,zone-2"] {
+        let list: Vec<String> = names.split(',').map(str::to_owned).collect();
+        let (found, took) = timed(|| leader.view(now, |view| forecast::without(&view, &list, &[])));
+        let v1::LossForecast { not_examined, rebuilt_copies, unplanned_copies, .. } =
+            found.expect("known names");
+        let copies = rebuilt_copies + unplanned_copies;
+        row(
+            &format!("status --without {names}"),
+            &format!(
+                "{took:.1?}; {not_examined} volumes left out, {rebuilt_copies} of {copies} copies placed"
+            ),
+        );
+    }
     fleet.managers.meter = Meter::default();
     fleet.ask(&fleet.gateways[1].attach("volume-1")).expect("a volume");
     fleet.run(SECOND);

@@ -121,15 +121,27 @@ impl Repair {
     }
 
     fn make_plan(&mut self, view: View<'_>, candidates: &Candidates) -> Plan {
+        let nominal = view.by_capacity(&candidates.online);
+        let is_uneven = repair::is_uneven(view.state, &nominal, self.uneven_since.is_some());
+        self.uneven_since = is_uneven.then(|| self.uneven_since.unwrap_or(view.now()));
+        self.with_situation(view, candidates, |situation| repair::plan(view.state, situation))
+    }
+
+    /// Describes the cluster to the planner.
+    pub(crate) fn with_situation<T>(
+        &self,
+        view: View<'_>,
+        candidates: &Candidates,
+        plan: impl FnOnce(&Situation<'_>) -> T,
+    ) -> T {
         let (state, now, replace_after) = (view.state, view.now(), view.duties.replace_after());
-        let is_uneven = repair::is_uneven(state, &candidates.online, self.uneven_since.is_some());
-        self.uneven_since = is_uneven.then(|| self.uneven_since.unwrap_or(now));
         let conditions = state.nodes().values().map(|node| (node.id, condition(view, candidates, node)));
         let situation = Situation {
             now,
             replace_after,
             grace: self.grace(view),
-            candidates: &candidates.online,
+            candidates: &view.by_capacity(&candidates.online),
+            filesystems: view.live.filesystem_room(),
             conditions: conditions.filter(|(_, condition)| *condition != Condition::GOOD).collect(),
             failed: failed::replicas(view),
             useless: view.duties.troubles.useless(),
@@ -140,7 +152,7 @@ impl Repair {
                 .uneven_since
                 .is_some_and(|since| now.since(since) >= replace_after * BALANCE_AFTER),
         };
-        repair::plan(state, &situation)
+        plan(&situation)
     }
 
     /// The commands for a plan. Also remembers the changes that they begin.

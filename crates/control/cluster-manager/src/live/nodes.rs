@@ -166,6 +166,7 @@ impl Live {
             node.id,
             Contact { disk: node.disk, start_count: node.start_count, at, report, since, disk_errors },
         );
+        self.share_filesystem(node.id);
     }
 
     fn contact(&self, node: &Node) -> Option<&Contact> {

@@ -1,8 +1,11 @@
 //! What volumes and their snapshots take of the storage nodes' disks. The figures change with every write, so they are
 //! only in the leader's memory. A node sends those of a volume when they have changed, or when this leader may lack them.
+//!
+//! Also what is left of the filesystems below the disks.
 
 use super::Live;
 use quoin_api::v1::{NodeHeartbeatRequest, SnapshotSpace, VolumeSpace};
+use quoin_cluster::planner::filesystems::{Filesystems, shortfalls};
 use quoin_cluster::{Node, State, Volume};
 use quoin_types::{DiskId, NodeId, SnapshotId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +65,49 @@ impl Live {
         let disk = state.nodes().get(&node)?.disk;
         let part = self.space.get(&node).filter(|known| known.disk == disk)?.volumes.get(&volume)?;
         Some(part.snapshots.iter().find(|known| known.id == snapshot.0)?.changed_bytes)
+    }
+
+    /// Divides the free space of a node's filesystem among the nodes on it. One that is away keeps its share.
+    pub(super) fn share_filesystem(&mut self, node: NodeId) {
+        let own = self.nodes.get(&node).and_then(|contact| contact.report.as_ref()?.filesystem.clone());
+        let Some(own) = own else { return };
+        let reports = self.nodes.values_mut().filter_map(|contact| contact.report.as_mut());
+        let sharing: Vec<_> =
+            reports.filter(|report| report.filesystem.as_ref().is_some_and(|it| it.id == own.id)).collect();
+        let rooms: Vec<_> = sharing
+            .iter()
+            .filter_map(|report| Some((report.filesystem.as_ref()?, report.room_bytes())))
+            .collect();
+        for (bytes, report) in shortfalls(&rooms).into_iter().zip(sharing) {
+            report.unbacked_bytes = bytes;
+        }
+    }
+
+    /// What is left of the nodes' filesystems, for a plan to draw on.
+    pub(crate) fn filesystem_room(&self) -> Filesystems {
+        let reports = self.nodes.iter().filter_map(|(id, contact)| Some((*id, contact.report.as_ref()?)));
+        Filesystems::new(reports.filter_map(|(id, it)| Some((id, it.filesystem.as_ref()?, it.used_bytes))))
+    }
+
+    /// Tells how many of some bytes fit on a node, if it has reported. Ask once for each node: what it takes is then
+    /// missing for the others on its filesystem.
+    pub(crate) fn fitting(&self, state: &State) -> impl FnMut(NodeId, u64) -> Option<u64> {
+        let mut filesystems = self.filesystem_room();
+        move |node, bytes| {
+            let report = self.node_report(state.nodes().get(&node)?)?;
+            let room = if report.filesystem_full { 0 } else { report.room_bytes() };
+            Some(filesystems.take(node, bytes.min(room)))
+        }
+    }
+
+    /// The mean size of a volume's copies on a node, or of all copies there if the node has not said that.
+    pub(crate) fn mean_copy_bytes(&self, state: &State, volume: VolumeId, node: NodeId) -> Option<u64> {
+        let node = state.nodes().get(&node)?;
+        let known = self.space.get(&node.id).filter(|known| known.disk == node.disk);
+        match known.and_then(|known| known.volumes.get(&volume)) {
+            Some(part) => part.used_bytes.checked_div(state.replicas_of(volume, node.id).count() as u64),
+            None => self.node_report(node)?.used_bytes.checked_div(state.replica_count_on(node.id) as u64),
+        }
     }
 
     /// What all copies of a volume take together; `None` unless each of their nodes has said.

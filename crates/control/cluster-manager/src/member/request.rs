@@ -86,6 +86,7 @@ macro_rules! requests {
                 transfer_leader TransferLeader(v1::TransferLeaderRequest) -> v1::ChangeManagersReply = managers::transfer_leader, Admins, Changes;
 
                 get_status GetStatus(v1::GetStatusRequest) -> v1::ClusterStatus = status::get, Viewers, Reads;
+                forecast_loss ForecastLoss(v1::ForecastLossRequest) -> v1::LossForecast = status::forecast, Viewers, Reads;
                 measure Measure(v1::MeasureRequest) -> v1::Measurements = inquiries::measure, Viewers, Reads;
                 describe_members DescribeMembers(v1::DescribeMembersRequest) -> v1::DescribeMembersReply = inquiries::describe, Admins, Reads;
                 get_last_known GetLastKnown(v1::GetLastKnownRequest) -> v1::LastKnown = status::last_known, Viewers, Reads;

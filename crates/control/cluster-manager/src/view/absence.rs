@@ -100,8 +100,12 @@ impl View<'_> {
 
     /// A machine with its state.
     pub(crate) fn machine(&self, machine: &Machine, absences: &Absences) -> v1::Machine {
-        let mut message =
-            v1::Machine { name: machine.name.clone(), id: machine.id.clone(), ..v1::Machine::default() };
+        let mut message = v1::Machine {
+            name: machine.name.clone(),
+            id: machine.id.clone(),
+            hosts: machine.hosts.iter().cloned().collect(),
+            ..v1::Machine::default()
+        };
         for process in &machine.processes {
             let left = self.state.maintenance_until(process).since(self.now());
             message.maintenance_ms = message.maintenance_ms.max(millis(left));

@@ -31,6 +31,17 @@ impl Candidates {
 }
 
 impl View<'_> {
+    /// Candidates with all the room that their capacities leave, instead of their shares of their filesystems. The
+    /// repair planner keeps its own account of those, since one copy may need more than a share.
+    pub(crate) fn by_capacity(&self, candidates: &[Candidate]) -> Vec<Candidate> {
+        let widened = |candidate: &Candidate| {
+            let report = self.live.node_report(&self.state.nodes()[&candidate.node]);
+            let free_bytes = report.filter(|it| !it.has_no_room()).map_or(0, |it| it.room_bytes());
+            Candidate { free_bytes, ..*candidate }
+        };
+        candidates.iter().map(widened).collect()
+    }
+
     /// The online nodes that may get replicas. Nodes that have not reported to this leader may be gone, and are only
     /// counted.
     pub(crate) fn candidates(&self) -> Candidates {
@@ -42,7 +53,7 @@ impl View<'_> {
         for node in state.nodes().values().filter(is_open) {
             match (live.node_presence(node), live.node_report(node)) {
                 (Presence::Online, Some(report)) => {
-                    let free_bytes = if report.has_no_room() { 0 } else { report.room_bytes() };
+                    let free_bytes = if report.has_no_room() { 0 } else { report.free_bytes() };
                     let is_suspect =
                         duties.setbacks.is_recent(node.id, self.now()) || duties.probes.has_failed(node);
                     candidates.suspects.extend(is_suspect.then_some(node.id));

@@ -5,6 +5,7 @@ pub mod capacity;
 pub mod changes;
 pub mod drills;
 pub mod expiry;
+pub mod filesystems;
 pub mod placement;
 pub mod policies;
 pub mod repair;

@@ -72,20 +72,23 @@ impl Size {
     }
 }
 
-/// The first node that lacks room for what these changes put on it, and how many bytes that is at least. Unlike the
-/// managers, an operator may use the last free space.
+/// The first node that lacks room for what these changes put on it, how many bytes that is at least, and how many of
+/// them are `fitting`. Unlike the managers, an operator may use the last free space.
 pub fn overfilled(
     sizes: &Sizes<'_>,
     volume: &Volume,
     changes: &[SegmentChange],
-    free_bytes: impl Fn(NodeId) -> u64,
-) -> Option<(NodeId, u64)> {
+    mut fitting: impl FnMut(NodeId, u64) -> u64,
+) -> Option<(NodeId, u64, u64)> {
     let mut needs: BTreeMap<NodeId, u64> = BTreeMap::new();
     for SegmentChange { at, add, .. } in changes {
         let bytes = Size::of_new(sizes, volume, at.index, &volume.segments[at.index as usize]).least();
         add.iter().for_each(|node| *needs.entry(*node).or_default() += bytes);
     }
-    needs.into_iter().find(|(node, bytes)| *bytes > free_bytes(*node))
+    needs
+        .into_iter()
+        .map(|(node, bytes)| (node, bytes, fitting(node, bytes)))
+        .find(|(_, bytes, free)| bytes > free)
 }
 
 /// The most that a rollback to a snapshot writes to each node.

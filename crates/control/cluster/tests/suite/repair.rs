@@ -103,6 +103,7 @@ pub(crate) fn after<'a>(state: &State, minutes: u32, candidates: &'a [Candidate]
         replace_after: MINUTE * 10,
         grace: Duration::ZERO,
         candidates,
+        filesystems: Default::default(),
         conditions: BTreeMap::new(),
         failed: Replicas::new(),
         useless: Replicas::new(),

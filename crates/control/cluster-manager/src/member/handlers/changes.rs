@@ -93,8 +93,9 @@ fn begin(
 /// Refuses new copies that do not fit. They would fill their disks, at the cost of the other volumes there.
 fn check_space(volume: &Volume, segments: &[SegmentChange], cx: &Context<'_>) -> Result<(), Refused> {
     let nodes = cx.state.nodes();
-    let free_bytes = |node| cx.live.node_report(&nodes[&node]).map_or(0, |report| report.room_bytes());
-    let Some((node, bytes)) = overfilled(&cx.live.copy_sizes(), volume, segments, free_bytes) else {
+    let mut fitting = cx.live.fitting(cx.state);
+    let fitting = |node, bytes| fitting(node, bytes).unwrap_or(0);
+    let Some((node, bytes, free)) = overfilled(&cx.live.copy_sizes(), volume, segments, fitting) else {
         return Ok(());
     };
     let message = format!(
@@ -102,7 +103,7 @@ fn check_space(volume: &Volume, segments: &[SegmentChange], cx: &Context<'_>) ->
         volume.name,
         bytes.div_ceil(1 << 20),
         nodes[&node].name,
-        free_bytes(node) >> 20
+        free >> 20
     );
     Err(Refused::precondition(
         "disk_too_full",

@@ -45,7 +45,7 @@ pub(super) fn plan(
     restore.check_backup(cx.state)?;
     let is_filled = gets_new_key || !wanted.labels.contains_key(rules::TEMPORARY_LABEL);
     if is_filled && !request.despite_space {
-        check_room(&restore.create, &placed, found.data_bytes, |node| room_bytes(node, cx))?;
+        check_room(&restore.create, &placed, found.data_bytes, cx.live.fitting(cx.state))?;
     }
     Ok(Some(restore))
 }
@@ -109,15 +109,14 @@ fn check_room(
     create: &CreateVolume,
     placed: &[Vec<NodeId>],
     data_bytes: u64,
-    room_bytes: impl Fn(NodeId) -> Option<u64>,
+    mut fitting: impl FnMut(NodeId, u64) -> Option<u64>,
 ) -> Result<(), Refused> {
     let mut shares = BTreeMap::<NodeId, u64>::new();
     for node in placed.iter().flatten() {
         let share = shares.entry(*node).or_default();
         *share = data_bytes.min(*share + create.segment_bytes);
     }
-    let usable: u64 =
-        shares.into_iter().map(|(node, share)| share.min(room_bytes(node).unwrap_or(share))).sum();
+    let usable: u64 = shares.into_iter().map(|(node, share)| fitting(node, share).unwrap_or(share)).sum();
     let copies = placed.iter().map(Vec::len).min().unwrap_or(0);
     let needed = data_bytes.saturating_mul(copies as u64);
     if needed <= usable {
@@ -142,7 +141,10 @@ mod tests {
         let create = CreateVolume { segment_bytes: 100, ..CreateVolume::default() };
         let fits = |placed: [[u64; 2]; 2], data_bytes| {
             let placed = placed.map(|nodes| nodes.map(NodeId).to_vec());
-            check_room(&create, &placed, data_bytes, |node| Some(if node.0 == 1 { 50 } else { 1000 })).is_ok()
+            check_room(&create, &placed, data_bytes, |node, bytes| {
+                Some(bytes.min(if node.0 == 1 { 50 } else { 1000 }))
+            })
+            .is_ok()
         };
         assert!(fits([[1, 2], [1, 2]], 50) && !fits([[1, 2], [1, 2]], 51));
         assert!(fits([[1, 2], [2, 3]], 150) && !fits([[1, 2], [2, 3]], 151));

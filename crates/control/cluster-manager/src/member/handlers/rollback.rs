@@ -151,8 +151,9 @@ fn about(volume: &Volume, cx: &Context<'_>) -> v1::RollbackPlan {
 
 /// A fill that finds no room stops until there is some, and takes it from the writes of other volumes.
 fn check_room(needs: &BTreeMap<NodeId, u64>, cx: &Context<'_>) -> Result<(), Refused> {
+    let mut fitting = cx.live.fitting(cx.state);
     for (node, bytes) in needs.iter().filter_map(|(id, bytes)| Some((cx.state.nodes().get(id)?, *bytes))) {
-        let Some(free) = cx.live.node_report(node).map(|report| report.free_bytes()) else { continue };
+        let Some(free) = fitting(node.id, bytes) else { continue };
         if bytes > free {
             let (name, mib) = (&node.name, |bytes: u64| bytes.div_ceil(1 << 20));
             let message = format!(

@@ -11,6 +11,7 @@ mod outage;
 mod outdated;
 mod pairs;
 mod places;
+mod rehearsal;
 mod situation;
 mod spread;
 mod stuck;
@@ -18,6 +19,7 @@ mod unwritten;
 
 pub use balance::is_uneven;
 pub use outage::Outage;
+pub use rehearsal::{Fate, Rehearsal};
 pub use situation::{Condition, Gateways, Replicas, Situation, Trust};
 pub use stuck::patience_with;
 

@@ -1,9 +1,9 @@
 //! Tells a failure of the network or the power from lost machines.
 
-use super::is_written_off;
 use crate::health::ClusterTime;
 use crate::state::State;
-use std::collections::BTreeMap;
+use quoin_types::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Fewer silent machines are never an outage.
 const OUTAGE_MIN: usize = 3;
@@ -23,10 +23,15 @@ impl Outage {
     /// Looks for an outage: a third of all machines, or a whole zone of several. Machines of absent nodes do not count
     /// if nobody needs them, if their maintenance was announced, or if operators have written them off.
     pub(super) fn find(state: &State, now: ClusterTime) -> Option<Self> {
+        Self::without(state, now, &BTreeSet::new())
+    }
+
+    /// The same if these nodes were silent, too.
+    pub(super) fn without(state: &State, now: ClusterTime, gone: &BTreeSet<NodeId>) -> Option<Self> {
         let mut machines: BTreeMap<(&str, &str), bool> = BTreeMap::new();
         for node in state.nodes().values() {
-            let is_online = node.health.is_online();
-            let is_missed = !is_written_off(node) && node.maintenance_until <= now;
+            let is_online = node.health.is_online() && !gone.contains(&node.id);
+            let is_missed = !node.is_drained() && node.maintenance_until <= now;
             if is_online || (is_missed && state.needed_count_on(node.id) > 0) {
                 let machine = if node.machine().is_empty() { node.name.as_str() } else { node.machine() };
                 *machines.entry((node.zone.as_str(), machine)).or_default() |= is_online;

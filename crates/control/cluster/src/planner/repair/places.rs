@@ -4,6 +4,7 @@ use super::{Obstacle, Situation, Trust, has_steward};
 use crate::crowding::Domain;
 use crate::labels::{Labels, Placement};
 use crate::node::{Mode, Node};
+use crate::planner::filesystems::Filesystems;
 use crate::planner::placement::{self, Beside, NodeLoad};
 use crate::planner::sizes::Size;
 use crate::segment::{Replica, Segment};
@@ -27,6 +28,7 @@ pub(super) struct Places<'a> {
     situation: &'a Situation<'a>,
     /// All nodes that are not full, by id. Space that unfinished copies will take does not count as free.
     nodes: Vec<NodeLoad>,
+    filesystems: Filesystems,
     need: Need,
     /// Cordoned nodes that work. They get no new copies, but keep those that they have, even if these must be made again.
     kept: BTreeSet<NodeId>,
@@ -53,6 +55,7 @@ impl<'a> Places<'a> {
             state,
             nodes,
             situation,
+            filesystems: situation.filesystems.clone(),
             need: Need::Repair,
             kept: state.nodes().values().filter(is_kept).map(|node| node.id).collect(),
             into,
@@ -104,20 +107,24 @@ impl<'a> Places<'a> {
 
     /// Counts so many of a node's free bytes as used.
     fn take(&mut self, node: NodeId, bytes: u64) {
+        self.filesystems.take(node, bytes);
         if let Some(index) = self.index_of(node) {
             self.nodes[index].free_bytes = self.nodes[index].free_bytes.saturating_sub(bytes);
         }
     }
 
-    fn has_room(state: &State, need: Need, load: &NodeLoad, bytes: u64) -> bool {
+    fn has_room(state: &State, filesystems: &Filesystems, need: Need, load: &NodeLoad, bytes: u64) -> bool {
         let capacity_bytes = state.nodes()[&load.node].capacity_bytes;
         Space { capacity_bytes, free_bytes: load.free_bytes }.fits(bytes, need)
+            && filesystems.fits(load.node, bytes, need)
     }
 
     /// Whether a node may get copies, and has room for one of this size.
     fn fits(&self, node: NodeId, bytes: u64) -> bool {
         let index = self.index_of(node);
-        index.is_some_and(|index| Self::has_room(self.state, self.need, &self.nodes[index], bytes))
+        index.is_some_and(|index| {
+            Self::has_room(self.state, &self.filesystems, self.need, &self.nodes[index], bytes)
+        })
     }
 
     /// Whether a node has the volume's labels, and is on a machine without a copy.
@@ -158,7 +165,9 @@ impl<'a> Places<'a> {
         let labelled = self.labelled.entry(volume.settings.placement.on.clone());
         let labelled =
             labelled.or_insert_with(|| (0..self.nodes.len()).filter(|index| suits(index, &nobody)).collect());
-        let has_room = |index: &usize| Self::has_room(self.state, self.need, &self.nodes[*index], bytes);
+        let has_room = |index: &usize| {
+            Self::has_room(self.state, &self.filesystems, self.need, &self.nodes[*index], bytes)
+        };
         labelled.iter().any(|index| suits(index, beside) && has_room(index))
     }
 
@@ -170,8 +179,9 @@ impl<'a> Places<'a> {
     /// The rank of the best place for a new copy, even if it has to wait for that.
     fn best_rank(&self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<(bool, usize)> {
         let suits = |load: &&NodeLoad| {
-            Self::suits(self.state, volume, beside, load)
-                && Self::has_room(self.state, self.need, load, bytes)
+            load.replicas_left > 0
+                && Self::suits(self.state, volume, beside, load)
+                && Self::has_room(self.state, &self.filesystems, self.need, load, bytes)
                 && !self.situation.is_paused(volume, load.node)
         };
         let ranks = || self.nodes.iter().filter(suits).map(|load| Self::rank(self.situation, beside, load));
@@ -201,16 +211,7 @@ impl<'a> Places<'a> {
             let Some(best) = self.best_rank(volume, &beside, size.least()) else {
                 return if chosen.is_empty() { Err(Obstacle::Paused) } else { Ok(chosen) };
             };
-            let Self { state, nodes, into, into_max, need, situation, .. } = self;
-            let allows = |load: &NodeLoad| {
-                Self::rank(situation, &beside, load) == best
-                    && into.get(&load.node).is_none_or(|copies| copies < into_max)
-                    && Self::suits(state, volume, &beside, load)
-                    && Self::has_room(state, *need, load, size.bytes())
-                    && !situation.is_paused(volume, load.node)
-            };
-            let placed = placement::place_beside(nodes, &beside, 1, size.bytes(), allows);
-            let Some(&[node]) = placed.as_deref() else {
+            let Some(node) = self.place(volume, &beside, size.bytes(), best, self.into_max) else {
                 self.in_vain += 1;
                 break;
             };
@@ -219,6 +220,34 @@ impl<'a> Places<'a> {
             chosen.push(node);
         }
         Ok(chosen)
+    }
+
+    /// Takes the space for a copy on the best node of this rank that makes fewer than `into_max` copies.
+    fn place(
+        &mut self,
+        volume: &Volume,
+        beside: &Beside<'_>,
+        bytes: u64,
+        rank: (bool, usize),
+        into_max: usize,
+    ) -> Option<NodeId> {
+        let Self { state, nodes, filesystems, into, need, situation, .. } = self;
+        let allows = |load: &NodeLoad| {
+            Self::rank(situation, beside, load) == rank
+                && into.get(&load.node).is_none_or(|copies| *copies < into_max)
+                && Self::suits(state, volume, beside, load)
+                && Self::has_room(state, filesystems, *need, load, bytes)
+                && !situation.is_paused(volume, load.node)
+        };
+        let node = placement::place_beside(nodes, beside, 1, bytes, allows)?.pop()?;
+        filesystems.take(node, bytes);
+        Some(node)
+    }
+
+    /// Chooses the node that a copy would get once it is its turn.
+    pub(super) fn eventually(&mut self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<NodeId> {
+        let best = self.best_rank(volume, beside, bytes)?;
+        self.place(volume, beside, bytes, best, usize::MAX)
     }
 
     /// Chooses a node in a machine or zone without a copy, in place of this one.
@@ -246,9 +275,9 @@ impl<'a> Places<'a> {
 
     /// Chooses a node for a copy that stays empty for now, and so takes nobody's time.
     pub(super) fn for_empty(&mut self, volume: &Volume, beside: &Beside<'_>) -> Option<NodeId> {
-        let Self { state, nodes, need, .. } = self;
+        let Self { state, nodes, filesystems, need, .. } = self;
         let allows = |load: &NodeLoad| {
-            Self::suits(state, volume, beside, load) && Self::has_room(state, *need, load, 0)
+            Self::suits(state, volume, beside, load) && Self::has_room(state, filesystems, *need, load, 0)
         };
         placement::place_beside(nodes, beside, 1, 0, allows)?.pop()
     }

@@ -4,6 +4,7 @@ use crate::commands::{Candidate, SegmentAt};
 use crate::health::ClusterTime;
 use crate::majority::Tally;
 use crate::node::Node;
+use crate::planner::filesystems::Filesystems;
 use crate::planner::sizes::Sizes;
 use crate::segment::Replica;
 use crate::state::State;
@@ -24,8 +25,10 @@ pub struct Situation<'a> {
     pub replace_after: Duration,
     /// How much longer machines have to come back after the last outage.
     pub grace: Duration,
-    /// The nodes that may get copies.
+    /// The nodes that may get copies, with the room that their capacities leave.
     pub candidates: &'a [Candidate],
+    /// The room that their filesystems have.
+    pub filesystems: Filesystems,
     /// What is wrong with nodes. Those that are not listed are [good](Condition::GOOD).
     pub conditions: BTreeMap<NodeId, Condition>,
     /// Failed replicas whose nodes are online, of segments with a majority in sync.

@@ -16,6 +16,7 @@ pub(super) fn try_all(t: &mut Trial) {
 fn look(t: &mut Trial) {
     assert!(t.ok(request!(GetCapacityRequest)).bytes > 0);
     assert!(t.ok(request!(GetCapacityRequest, volume: t.volume("db"))).bytes > 32 << 30);
+    t.ok(request!(ForecastLossRequest, names: vec!["node-1".to_owned()]));
     t.ok(request!(CheckSharingRequest));
     t.ok(request!(GetVolumeRequest, name: "db"));
     t.ok(request!(ListVolumesRequest));
