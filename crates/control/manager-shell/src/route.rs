@@ -174,7 +174,7 @@ impl Api {
 }
 
 /// A refusal as a status.
-pub(crate) fn to_status(Refused { kind, code, message, hint }: Refused) -> Status {
+pub(crate) fn to_status(Refused { kind, code, message, hint, .. }: Refused) -> Status {
     Refusal { code: code.to_owned(), message, hint }.into_status(match kind {
         RefusalKind::Invalid => Code::InvalidArgument,
         RefusalKind::NotFound => Code::NotFound,
