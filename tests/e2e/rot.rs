@@ -198,6 +198,13 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
     assert_eq!(nbd.read(COLD.start, MAPPED_BYTES as u32).unwrap(), content);
     dev.until_healthy();
     drop(node);
+
+    // The record outlives the repair and the process.
+    dev.control("start", "storage-node-1").ok();
+    dev.until_healthy();
+    let shown = dev.quoin(&["node", "show", "node-1"]).ok().stdout;
+    assert!(shown.contains("1 damaged extent on record; nothing left to repair"), "{shown}");
+    assert_eq!(dev.json(&["node", "clear-errors", "node-1"])["disk_record"]["damaged_extents"], 0);
 }
 
 #[test]

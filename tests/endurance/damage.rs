@@ -13,6 +13,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
 /// How many blocks rot, and within how many at the beginning of the data file, which is used first.
 const ROTTEN_BLOCKS: u32 = 200;
@@ -60,7 +61,14 @@ impl Injector<'_> {
         self.site
             .timeline
             .count("rotten extents repaired", metric("repaired_extents_total").unwrap_or(0.0) as u64);
-        Ok(())
+        // So much rot marks the disk as failing. Only what the managers have heard of can be cleared.
+        let repaired_at = Instant::now();
+        self.site.timeline.until("the node's next report", || {
+            let waited_ms = repaired_at.elapsed().as_millis() as u64;
+            let shown = self.site.ask(&format!("node show {node}"))?;
+            require(shown["last_heartbeat_age_ms"].as_u64() < Some(waited_ms), &shown)
+        })?;
+        self.site.run(&format!("node clear-errors {node}"))
     }
 
     /// As a hypervisor does with a snapshot that it took of the running machine.

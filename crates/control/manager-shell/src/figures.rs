@@ -5,7 +5,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
-use quoin_api::v1::{ClusterSpace, ListedPolicy, Policy, PolicyStatus, StandbyStatus};
+use quoin_api::v1::{ClusterSpace, DiskRecord, ListedPolicy, Node, Policy, PolicyStatus, StandbyStatus};
 use quoin_cluster::{Volume, VolumeStage};
 use quoin_cluster_manager::shared::Shared;
 use quoin_cluster_manager::view::View;
@@ -91,6 +91,7 @@ impl Collector for Figures {
         }
         if leading {
             encode_space(&self.0, &mut encoder)?;
+            encode_disk_records(&self.0.view(clock::now(), |view| view.nodes()), &mut encoder)?;
             encode_policies(&self.0.view(clock::now(), |view| view.policies()), &mut encoder)?;
             encode_repositories(&self.0.view(clock::now(), |view| view.repository_figures()), &mut encoder)?;
             encode_ages(&self.0.view(clock::now(), |view| view.backup_ages()), &mut encoder)?;
@@ -112,6 +113,27 @@ fn encode_space(shared: &Shared, encoder: &mut DescriptorEncoder<'_>) -> fmt::Re
     let help = "What the copies of all volumes would take if they were full";
     let bytes = u64::try_from(shared.state().provisioned_copies()).unwrap_or(u64::MAX);
     gauge(bytes).encode(encoder.encode_descriptor("provisioned_bytes", help, None, MetricType::Gauge)?)
+}
+
+fn encode_disk_records(nodes: &[Node], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    type Figure = fn(DiskRecord) -> u64;
+    let figures: [(&str, &str, Figure); 3] = [
+        ("disk_damaged_extents", "Damaged extents on a disk's record, repaired or not", |record| {
+            record.errors.unwrap_or_default().damaged_extents
+        }),
+        ("disk_io_errors", "I/O errors on a disk's record", |record| {
+            record.errors.unwrap_or_default().io_errors
+        }),
+        ("disk_failing", "1 if a disk keeps failing", |record| record.failing.into()),
+    ];
+    for (name, help, figure) in figures {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for node in nodes {
+            let Some(record) = node.disk_record else { continue };
+            gauge(figure(record)).encode(family.encode_family(&[("storage_node", node.name.as_str())])?)?;
+        }
+    }
+    Ok(())
 }
 
 /// Volumes have no series of their own, because there may be a hundred thousand.

@@ -120,6 +120,32 @@ pub fn node_space(node: &Node) -> String {
     format!("{used} of {}", Size(node.capacity_bytes))
 }
 
+/// Whether a storage node's disk keeps failing.
+pub fn has_failing_disk(node: &Node) -> bool {
+    node.disk_record.is_some_and(|record| record.failing)
+}
+
+/// The record of a storage node's disk, and the damage that is left.
+pub fn node_damage(node: &Node) -> (Mood, String) {
+    // A node that has not reported may have damage left.
+    let is_current = node.health() != NodeHealth::Unreachable && node.reported_used_bytes().is_some();
+    let left = match node.damaged_extents {
+        0 if is_current => "nothing left to repair".to_owned(),
+        0 => "no current report".to_owned(),
+        1 => "1 extent, not repaired yet".to_owned(),
+        more => format!("{more} extents, not repaired yet"),
+    };
+    match node.disk_record.and_then(|record| record.errors) {
+        Some(errors) if has_failing_disk(node) => {
+            (Mood::Bad, format!("the disk keeps failing: {errors} on record; {left}"))
+        }
+        Some(errors) if errors.count() > 0 => (Mood::Watch, format!("{errors} on record; {left}")),
+        _ if node.damaged_extents > 0 => (Mood::Watch, left),
+        Some(_) if is_current => (Mood::Plain, "none".to_owned()),
+        _ => (Mood::Plain, left),
+    }
+}
+
 /// Whether a storage node gets new copies.
 pub const fn node_mode(mode: NodeMode) -> &'static str {
     match mode {

@@ -90,14 +90,20 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
 /// A node's health, coloured, and what else keeps new copies away.
 pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
     let (mood, word) = words::node_health(node.health());
+    let has_caveat = node.health() == v1::NodeHealth::Online && !node.detail.is_empty();
+    let mood = if has_caveat { Mood::Watch } else { mood };
     let text = match node.health() {
+        _ if has_caveat => format!("{word}, {}", node.detail),
         v1::NodeHealth::Online | v1::NodeHealth::Unspecified => word.to_owned(),
         v1::NodeHealth::Unreachable => {
             format!("{word} for {}", human(Duration::from_millis(node.last_heartbeat_age_ms)))
         }
         v1::NodeHealth::Refused | v1::NodeHealth::Faulty => format!("{word}: {}", node.detail),
     };
-    let health = paint.mood(mood, &text);
+    let mut health = paint.mood(mood, &text);
+    if quoin_diagnosis::states::has_failing_disk(node) {
+        health = format!("{health}, {}", paint.mood(Mood::Bad, "disk failing"));
+    }
     let mode = match (&node.drain, node.mode()) {
         (Some(drain), _) if drain.copies > 0 => format!("draining, {} left", drain.copies),
         (Some(_), _) => "drained".to_owned(),

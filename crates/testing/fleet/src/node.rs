@@ -26,6 +26,8 @@ pub struct Node {
     pub defect: Option<Defect>,
     /// How many damaged extents it reports, by the id of the volume.
     pub damaged: BTreeMap<u64, u64>,
+    /// The errors of its disk.
+    pub errors: v1::DiskErrors,
     /// Whether it serves snapshots, which older versions do not.
     pub knows_readers: bool,
     /// Whether it is new enough to keep wrapped keys.
@@ -81,6 +83,7 @@ impl Node {
             refused: None,
             defect: None,
             damaged: BTreeMap::new(),
+            errors: v1::DiskErrors::default(),
             knows_readers: true,
             knows_encryption: true,
             knows_snapshot_reserve: true,
@@ -130,6 +133,7 @@ impl Node {
     /// Gives it another disk for its next start.
     pub fn swap_disk(&mut self) {
         self.who.disk.0[0] += 1;
+        self.errors = v1::DiskErrors::default();
     }
 
     /// Moves it to the machine with this name for its next start.
@@ -189,6 +193,7 @@ impl Node {
                 disk_stuck_ms: disk_stuck_ms.unwrap_or(0),
                 reads_fail_ms,
                 damaged_extents: self.damaged.values().sum(),
+                disk_errors: Some(self.errors),
                 damaged_volumes: self.damaged.clone(),
                 capacity_bytes: self.who.capacity_bytes,
                 machine: self.who.machine.clone(),

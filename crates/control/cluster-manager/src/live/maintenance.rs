@@ -18,7 +18,6 @@ impl Live {
 
     /// The owner of the maintenance that a machine's processes are in. It is empty unless they have just one, and `None`
     /// while owners are not recorded.
-    #[allow(dead_code, reason = "its caller follows")]
     pub(crate) fn maintenance_owner(&self, state: &State, processes: &[Process]) -> Option<String> {
         let away = processes.iter().filter(|process| self.now() < state.maintenance_until(process));
         let mut owners = away.map(|process| state.maintenance_owner(process));

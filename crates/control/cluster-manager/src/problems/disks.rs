@@ -13,7 +13,6 @@ const COPIES_SAMPLED: usize = 64;
 
 /// A disk that keeps failing. It may still have the only good copy of some block, so the advice is never to replace or
 /// remove it: a drain drops no copy before the new one is complete.
-#[allow(dead_code, reason = "its caller follows")]
 pub(super) fn failing(view: &View<'_>, node: &Node) -> Option<Problem> {
     let errors = view.live.disk_record(node).filter(|record| record.failing)?.errors?;
     let name = &node.name;
@@ -23,7 +22,13 @@ pub(super) fn failing(view: &View<'_>, node: &Node) -> Option<Problem> {
         Remark::suggest(&before, &format!("quoin node clear-errors {name}"), " clears its record")
     };
     if view.state.needed_count_on(node.id) == 0 {
-        return Some((Rank::Notable, clear("it holds no current copies")));
+        let remark = match node.mode {
+            Mode::Open => {
+                Remark::suggest(&fact, &format!("quoin node cordon {name}"), " keeps new copies off it")
+            }
+            Mode::Cordoned | Mode::Draining => clear("it holds no current copies"),
+        };
+        return Some((Rank::Notable, remark));
     }
     let is_held = view.duties.repair.blocked(node.id).is_some_and(|blocked| !blocked.is_empty());
     let remark = match node.is_drained() {

@@ -620,3 +620,50 @@ fn damage_from_before_a_restart_is_repaired_unless_it_is_gone() {
     test.give(1, 2, [1; 16]);
     assert_eq!(test.rig.node.damaged_extents(), 0);
 }
+
+#[test]
+fn one_flaw_counts_once_however_often_it_is_met_and_also_after_a_restart() {
+    let mut test = Test::new(SCRUBS);
+    test.write(0, 48, 7);
+    test.rot_block(1, 5);
+    for snapshot in 1..=3 {
+        assert!(matches!(test.read(0, 32), ReadResult::Mismatch { .. }));
+        let view = test.snapshot(snapshot);
+        test.write(16, 1, 8);
+        test.fetched(view, 1).unwrap_err();
+        test.fault_after(15);
+    }
+    assert_eq!(test.rig.node.disk_errors().to_string(), "1 damaged extent");
+    test.restart(Some(test.rig.node.scrub_progress()), 1);
+    (0..100).for_each(|_| test.tick_after(Duration::from_millis(200)));
+    assert_eq!(test.rig.node.disk_errors().to_string(), "1 damaged extent");
+}
+
+#[test]
+fn damage_that_returns_after_a_repair_counts_again() {
+    let mut test = Test::new(OFF);
+    for count in 1..=2 {
+        test.write(0, 48, 7);
+        test.rot_block(1, 5);
+        assert_eq!(test.read(0, 32), mismatch(1, Some(count)));
+        test.tick();
+        test.tick();
+        test.order(1, Some(count));
+        test.give(1, count, [7; 16]);
+        test.tick_after(Duration::from_secs(1));
+        assert_eq!((test.damage().0, test.rig.node.disk_errors().damaged_extents), (0, count));
+    }
+}
+
+#[test]
+fn a_sector_that_stays_unreadable_is_one_io_error() {
+    let mut test = Test::new(OFF);
+    test.write(0, 16, 7);
+    test.until_applied();
+    test.fail_reads(u64::MAX);
+    for _ in 0..3 {
+        test.read(0, 16);
+        test.fault_after(15);
+    }
+    assert_eq!(test.rig.node.disk_errors().io_errors, 1);
+}

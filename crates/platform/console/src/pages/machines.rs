@@ -51,6 +51,10 @@ fn machines(visit: &Visit<'_>, all: &[Machine]) -> Option<Section> {
 pub(super) fn state(node: &Node) -> Cell {
     let (mood, word) = states::node_health(node.health());
     let (mood, text) = match node.health() {
+        NodeHealth::Online if states::has_failing_disk(node) => {
+            (Mood::Bad, "online, disk failing".to_owned())
+        }
+        NodeHealth::Online if !node.detail.is_empty() => (Mood::Watch, format!("online, {}", node.detail)),
         NodeHealth::Online if node.damaged_extents > 0 => (Mood::Watch, "online, with damage".to_owned()),
         NodeHealth::Online if node.filesystem_full => (Mood::Watch, "online, filesystem full".to_owned()),
         NodeHealth::Online if node.disk_is_slow => (Mood::Watch, "online, slow".to_owned()),
@@ -97,7 +101,7 @@ async fn nodes(visit: &Visit<'_>, status: &ClusterStatus) -> Section {
     let troubled: BTreeSet<&str> = status
         .nodes
         .iter()
-        .filter(|node| node.health() != NodeHealth::Online)
+        .filter(|node| node.health() != NodeHealth::Online || states::has_failing_disk(node))
         .map(|node| node.machine.as_str())
         .collect();
     let finds = visit.finds();

@@ -1,15 +1,14 @@
 //! One storage node: its state, its load and its copies.
 
 use super::machines::{figures, state, used, version};
-use super::{FEW_ROWS, Visit, activity, count, performance, problems, roughly, to, volumes};
+use super::{FEW_ROWS, Visit, activity, performance, problems, roughly, to, volumes};
 use crate::source::Question;
 use crate::view::{Cell, Link, Page, Part, Prose, Section, Table};
 use quoin_api::v1::{
-    ClusterStatus, DiskFigures, DiskWork, Measurements, Node, NodeHealth, NodeMode, Stage, Volume,
-    VolumeSummary,
+    ClusterStatus, DiskFigures, DiskWork, Measurements, Node, NodeMode, Stage, Volume, VolumeSummary,
 };
 use quoin_diagnosis::copies::Group;
-use quoin_diagnosis::states::Mood;
+use quoin_diagnosis::states::{Mood, node_damage};
 use quoin_diagnosis::words::{bandwidth, latency_if_known, rate, volume_name};
 use quoin_types::units::size::Size;
 use std::time::Duration;
@@ -62,13 +61,13 @@ fn facts(node: &Node, disk: Option<&DiskFigures>) -> Part {
         Some(ms) => format!("{} ago", roughly(Duration::from_millis(ms))),
         None => "none since it was started".to_owned(),
     });
-    let damage = (node.health() != NodeHealth::Unreachable).then(|| match node.damaged_extents {
-        0 => "none found".to_owned(),
-        extents => format!("{} not repaired yet", count(extents, "extent is", "extents are")),
-    });
+    let damage = match node_damage(node) {
+        (Mood::Plain, text) => Cell::new(text),
+        state => Cell::state(state),
+    };
     let mut facts = vec![("State", state(node)), ("Used", used(node)), ("Copies", Cell::new(node.replicas))];
     facts.extend(node.drain.as_ref().map(|drain| ("Drain", activity::drain(drain))));
-    facts.extend([("Last full scrub", Cell::known(scrub)), ("Damage", Cell::known(damage))]);
+    facts.extend([("Last full scrub", Cell::known(scrub)), ("Damage", damage)]);
     facts.extend([
         ("Zone", Cell::new(&node.zone)),
         ("Address", Cell::new(&node.data_address)),

@@ -133,6 +133,9 @@ quoin node uncordon node-4
 # Label a node, for `quoin volume create --on ssd=true`
 quoin node label node-1 ssd=true
 
+# Clear the record of a disk's errors, after replacing its cable
+quoin node clear-errors node-1
+
 # List the managers, and see which one leads
 quoin manager list
 

@@ -1,5 +1,6 @@
 //! `quoin node`.
 
+mod clear_errors;
 pub(crate) mod drain;
 mod label;
 mod list;
@@ -32,6 +33,8 @@ pub(crate) enum Command {
     Drain(drain::DrainArgs),
     /// Announce a machine's downtime, so that its copies are not rebuilt elsewhere
     Maintenance(maintenance::MaintenanceArgs),
+    /// Clear the record of a disk's damage and I/O errors, once their cause is fixed
+    ClearErrors(clear_errors::ClearErrorsArgs),
     /// Remove a storage node that is gone for good, after rebuilding its copies elsewhere
     Remove(remove::RemoveArgs),
 }
@@ -49,6 +52,7 @@ pub(super) async fn report(client: &Client, command: Command) -> Result<Report, 
         Command::Uncordon(args) => mode::uncordon(client, args).await,
         Command::Drain(args) => drain::run(client, args).await,
         Command::Maintenance(args) => maintenance::run(client, args).await,
+        Command::ClearErrors(args) => clear_errors::run(client, args).await,
         Command::Remove(args) => remove::run(client, args).await,
     }
 }

@@ -64,11 +64,11 @@ fn copies(node: &Node) -> String {
     }
 }
 
-fn damage(extents: u64) -> String {
-    match extents {
-        0 => "none".to_owned(),
-        1 => "1 extent, not repaired yet".to_owned(),
-        more => format!("{more} extents, not repaired yet"),
+fn damage(node: &Node) -> String {
+    let (_, text) = quoin_diagnosis::states::node_damage(node);
+    match node.disk_record.and_then(|record| words::time(record.last_unix_ms)) {
+        Some(time) => format!("{text}; last error at {time}"),
+        None => text,
     }
 }
 
@@ -86,7 +86,7 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         ("disk", hex::encode(&node.disk)),
         ("used", words::node_space(node)),
         ("copies", copies(node)),
-        ("damage", damage(node.damaged_extents)),
+        ("damage", damage(node)),
         ("starts", node.start_count.to_string()),
         ("version", node.version.clone()),
     ]);

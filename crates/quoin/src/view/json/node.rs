@@ -28,11 +28,33 @@ pub(crate) struct Node {
     version: String,
     commit: Option<String>,
     damaged_extents: u64,
+    disk_record: Option<DiskRecord>,
     machine: String,
     mode: &'static str,
     labels: BTreeMap<String, String>,
     maintenance_ms: u64,
     drain: Option<Drain>,
+}
+
+/// What a disk has got wrong since its record was last cleared.
+#[derive(Serialize)]
+struct DiskRecord {
+    damaged_extents: u64,
+    io_errors: u64,
+    last_error: Option<String>,
+    failing: bool,
+}
+
+impl From<v1::DiskRecord> for DiskRecord {
+    fn from(record: v1::DiskRecord) -> Self {
+        let v1::DiskErrors { damaged_extents, io_errors } = record.errors.unwrap_or_default();
+        Self {
+            damaged_extents,
+            io_errors,
+            last_error: words::time(record.last_unix_ms),
+            failing: record.failing,
+        }
+    }
 }
 
 /// How far a node is drained.
@@ -70,6 +92,7 @@ impl From<&v1::Node> for Node {
             version: words::version(&node.version).to_owned(),
             commit: words::commit(&node.version),
             damaged_extents: node.damaged_extents,
+            disk_record: node.disk_record.map(DiskRecord::from),
             machine: node.machine.clone(),
             mode: words::node_mode(node.mode()),
             labels: node.labels.clone(),

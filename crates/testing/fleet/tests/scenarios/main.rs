@@ -11,6 +11,7 @@ mod cluster_name;
 mod consensus;
 mod delays;
 mod deletion;
+mod disk_errors;
 mod drills;
 mod encryption;
 mod enrollment;
