@@ -88,6 +88,19 @@ fn a_good_cluster_passes_every_fault() {
 }
 
 #[test]
+fn a_pass_names_what_was_left_out() {
+    let dev = start(&["--nodes", "6"]);
+    dev.quoin(&["node", "cordon", "node-6"]).ok();
+    let mut command = quoin(&["drill", "--step-time=1s", "--run=sleep 600"]);
+    let text = run(command.args(SMALL.split(' ')).current_dir(dev.beside("")), DRILL_MAX).ok().stdout;
+    for words in
+        ["not tested: node-6 (cordoned", "--run was stopped", "passed in part: ", "5 of 6 disks tested"]
+    {
+        assert!(text.contains(words), "{text}");
+    }
+}
+
+#[test]
 fn a_drill_that_proves_nothing_does_not_pass() {
     let dev = start(&[]);
     let refusal = |flags: &str, code| run(&mut drill(&dev, flags), PATIENCE).code(code).stderr;

@@ -1,5 +1,6 @@
 //! Takes a drill's steps, one after the other.
 
+use crate::disks::Disks;
 use crate::gate::{Maintenance, check_no_maintenance};
 use crate::plan::{Target, Task};
 use crate::watch::{Watch, failed_copy};
@@ -22,6 +23,9 @@ const NOTICE_MAX: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// For how long requests still count for a step after its work is done.
 const AFTERMATH: Duration = Duration::from_millis(500);
+/// How many disks get a step of their own in a round, and for how long the load runs on each.
+const VISITS_MAX: usize = 64;
+const VISIT_TIME: Duration = Duration::from_secs(2);
 
 /// Why a step ends early.
 pub(crate) enum Halt {
@@ -40,6 +44,9 @@ pub struct Drill<S> {
     pub(crate) site: S,
     pub(crate) settings: Settings,
     pub(crate) maintenance: Option<Maintenance>,
+    /// When the last maintenance expires that it was unable to end.
+    pub(crate) expiry: Moment,
+    disks: Disks,
     /// The present step, and its fault from when that may begin.
     step: Step,
     watch: Option<Watch>,
@@ -55,6 +62,8 @@ impl<S: Site> Drill<S> {
             site,
             settings,
             maintenance: None,
+            expiry: Moment::ZERO,
+            disks: Disks::default(),
             step: Step::default(),
             watch: None,
             failed_copy: None,
@@ -67,6 +76,10 @@ impl<S: Site> Drill<S> {
     pub async fn run(&mut self) {
         let trouble = self.take_rounds().await.err();
         self.outcome.troubles.extend(trouble);
+        if self.outcome.verdict() < Verdict::Failed {
+            let trouble = self.until_reported().await.err();
+            self.outcome.troubles.extend(trouble);
+        }
         self.has_ended = true;
     }
 
@@ -79,6 +92,8 @@ impl<S: Site> Drill<S> {
         }
         let Self { mut outcome, settings, .. } = self;
         outcome.troubles.extend(self.step.troubles.into_iter().chain(self.failed_copy));
+        outcome.troubles.extend(self.disks.troubles());
+        outcome.disks = self.disks.coverage();
         let lacks_faults = !settings.kinds.is_empty() && !outcome.steps.iter().any(|step| step.is_noticed);
         if !self.has_ended {
             outcome.troubles.push(Verdict::Inconclusive.because("the drill was interrupted"));
@@ -93,14 +108,18 @@ impl<S: Site> Drill<S> {
         for round in 0.. {
             let sight = self.until_healthy().await?;
             let mut has_worked = false;
-            for task in self.settings.round(round, &sight) {
+            let mut planned = self.settings.round(round, &sight).into_iter();
+            let mut visits = 0..VISITS_MAX;
+            while let Some(task) =
+                planned.next().or_else(|| visits.next().and_then(|_| self.disks.take_turn()).map(Task::Visit))
+            {
                 let step = self.take(&task).await;
                 self.site.tell(News::Ended(&step));
                 has_worked |= step.skipped.is_none();
                 // Even a fault that was not noticed ends the drill: it may have hit somebody else.
                 let must_stop = step.troubles.iter().any(|trouble| trouble.verdict != Verdict::TooSlow);
                 self.outcome.steps.push(step);
-                if must_stop || (round > 0 && self.site.now() >= end) {
+                if must_stop || self.disks.have_errors() || (round > 0 && self.site.now() >= end) {
                     return Ok(());
                 }
             }
@@ -143,6 +162,14 @@ impl<S: Site> Drill<S> {
                 self.replace_copy().await?;
                 self.step.healthy_after = Some(self.site.now().since(start));
             }
+            Task::Visit(node) => {
+                let sight = self.until_healthy().await?;
+                if sight.copy_on(node).is_none() {
+                    self.move_to(node, &sight).await?;
+                }
+                self.step.healthy_after = Some(self.site.now().since(start));
+                self.watch_until(self.site.now() + self.settings.step_time.min(VISIT_TIME)).await;
+            }
             Task::Break(kind, target) => self.break_one(*kind, target).await?,
         }
         self.watch_until(self.site.now() + AFTERMATH).await;
@@ -163,6 +190,29 @@ impl<S: Site> Drill<S> {
             self.wait("waiting for the last answers").await;
         }
         Ok(())
+    }
+
+    /// Q6: waits until the storage nodes have told the managers what the last check has found.
+    async fn until_reported(&mut self) -> Result<(), Trouble> {
+        // A report that arrives before this may have been on its way already.
+        let start = self.site.now() + AFTERMATH;
+        loop {
+            self.wait("the storage nodes' last reports").await;
+            let waited = self.site.now().since(start);
+            let is_awaited = |node: &v1::Node| {
+                node.health() == v1::NodeHealth::Online
+                    && (node.reported_used_bytes().is_none()
+                        || Duration::from_millis(node.last_heartbeat_age_ms) >= waited)
+            };
+            if self.look().await.is_ok_and(|sight| !sight.status.nodes.iter().any(is_awaited)) {
+                return Ok(());
+            }
+            if waited >= ANSWER_MAX {
+                return Err(
+                    Verdict::Inconclusive.because("not all storage nodes have reported after the last step")
+                );
+            }
+        }
     }
 
     async fn replace_copy(&mut self) -> Result<(), Halt> {
@@ -201,7 +251,7 @@ impl<S: Site> Drill<S> {
 
     async fn break_one(&mut self, kind: Kind, target: &Target) -> Result<(), Halt> {
         let (fault, before) = self.clear(kind, target).await?;
-        if self.site.has_failed() || self.failed_copy.is_some() {
+        if self.site.has_failed() || self.failed_copy.is_some() || self.disks.have_errors() {
             return Err(Verdict::Inconclusive.because("something had gone wrong before the fault").into());
         }
         self.site.begin_step(kind == Kind::Reboot);
@@ -286,7 +336,12 @@ impl<S: Site> Drill<S> {
         let known = self.step.troubles.len();
         // The copies come first: a client's read would repair a damaged one.
         if has_all_copies {
-            self.step.troubles.extend(self.site.check_copies().await.err());
+            let before = self.look().await;
+            let compared = self.site.check_copies().await;
+            if let (Ok(()), Ok(before), Ok(after)) = (&compared, before, self.look().await) {
+                self.disks.compared(&before, &after);
+            }
+            self.step.troubles.extend(compared.err());
         }
         self.step.troubles.extend(self.site.check_data().await.err());
         self.step.is_verified = has_all_copies && self.step.troubles.len() == known;
@@ -294,6 +349,7 @@ impl<S: Site> Drill<S> {
 
     pub(crate) async fn look(&mut self) -> Result<Sight, String> {
         let sight = self.site.look().await?;
+        self.disks.see(&sight);
         if let Some(watch) = &mut self.watch {
             watch.see(&sight);
         }
@@ -310,6 +366,10 @@ impl<S: Site> Drill<S> {
                 Ok(sight) => return Ok(sight),
                 Err(why) => why,
             };
+            // Only an operator can make such a cluster healthy.
+            if self.disks.is_one_failing() {
+                return Err(Verdict::Inconclusive.because("stopped early, because a disk keeps failing"));
+            }
             let limit = if self.site.has_failed() { AFTER_FAILURE_MAX } else { RECOVERY_MAX };
             if self.site.now().since(start) >= limit {
                 return Err(Verdict::Failed

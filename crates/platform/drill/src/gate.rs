@@ -11,49 +11,34 @@ use std::time::Duration;
 const REFUSED_MAX: Duration = Duration::from_secs(15);
 /// How long a maintenance outlasts the latest end of its fault. From then on, the managers see the absence themselves.
 const MARGIN: Duration = Duration::from_secs(30);
-/// By how much the leader and the drill may disagree on when a maintenance ends.
-const SLACK: Duration = Duration::from_secs(5);
 
 /// A maintenance that the drill has announced.
 pub(crate) struct Maintenance {
     /// A storage node, or a machine without any.
     name: String,
-    length: Duration,
+    machine: String,
+    /// Older managers keep no owner, and would end anybody's maintenance. With them, it has to expire.
+    has_owner: bool,
     until: Moment,
-    term: u64,
 }
 
 impl Maintenance {
-    /// Whether it has not expired, and nobody has ended it or announced another one in its place. Maintenance has no
-    /// owner, so only its end tells. A new leader's clock may go back as far as the announcement.
-    pub(crate) fn stands(&self, sight: &Sight, now: Moment) -> bool {
-        let own = sight.in_maintenance().find(|(name, _)| *name == self.name);
-        let left = Duration::from_millis(own.map_or(0, |(_, left_ms)| left_ms));
-        let expected = self.until.since(now);
-        let most = if sight.status.raft_term == self.term { expected + SLACK } else { self.length };
-        !left.is_zero() && (expected.saturating_sub(SLACK)..=most).contains(&left)
+    /// Whether it has not expired, and nobody has ended it or announced another one in its place.
+    fn stands(&self, sight: &Sight, owner: &str) -> bool {
+        sight.machine(|machine| machine.name == self.machine).is_some_and(|machine| {
+            machine.maintenance_ms > 0 && (!self.has_owner || machine.maintenance_owner() == owner)
+        })
     }
 }
 
-fn announcement(name: String, length: Duration) -> Request {
-    let for_ms = length.as_millis() as u64;
-    Request::Maintenance(v1::AnnounceMaintenanceRequest {
-        name,
-        for_ms,
-        force: false,
-        exclusive: for_ms > 0,
-        owner: String::new(),
-    })
-}
-
 pub(crate) fn check_no_maintenance(sight: &Sight) -> Result<(), String> {
-    sight.in_maintenance().next().map_or(Ok(()), |(name, _)| Err(format!("{name} is in maintenance")))
+    sight.in_maintenance().next().map_or(Ok(()), |name| Err(format!("{name} is in maintenance")))
 }
 
 impl<S: Site> Drill<S> {
     /// Waits until a fault is safe and would be noticed. Returns it with the last look before it.
     pub(crate) async fn clear(&mut self, kind: Kind, target: &Target) -> Result<(Fault, Sight), Halt> {
-        let start = self.site.now();
+        let start = self.site.now().max(self.expiry);
         let mut refused_since = None;
         loop {
             let sight = self.until_healthy().await?;
@@ -91,13 +76,19 @@ impl<S: Site> Drill<S> {
         // A gateway is part of no majority, and needs no maintenance.
         let machine =
             sight.machine(|machine| machine.name == fault.machine).filter(|_| *target != Target::Gateway);
-        if let Some(name) = machine.map(|machine| machine.nodes.first().unwrap_or(&machine.name).clone()) {
+        if let Some(machine) = machine {
+            let name = machine.nodes.first().unwrap_or(&machine.name).clone();
             // Nobody knows how long a machine takes to boot.
             let away = if fault.kind == Kind::Reboot { RECOVERY_MAX } else { fault.length };
             let length = self.cause_max() + away + MARGIN;
-            self.site.request(announcement(name.clone(), length)).await?;
+            self.announce(name.clone(), length).await?;
             let until = self.site.now() + length;
-            self.maintenance = Some(Maintenance { name, length, until, term: sight.status.raft_term });
+            self.maintenance = Some(Maintenance {
+                name,
+                machine: machine.name.clone(),
+                has_owner: machine.maintenance_owner.is_some(),
+                until,
+            });
         }
         let last = self.look().await?;
         if self.maintenance.is_none() {
@@ -112,13 +103,20 @@ impl<S: Site> Drill<S> {
 
     /// Ends the drill's own maintenance. If that fails, it expires.
     pub(crate) async fn end_maintenance(&mut self) {
-        if self.maintenance.is_some()
-            && let Ok(sight) = self.site.look().await
-            && let Some(own) = self.maintenance.as_ref().filter(|own| own.stands(&sight, self.site.now()))
-        {
-            let _ = self.site.request(announcement(own.name.clone(), Duration::ZERO)).await;
+        match &self.maintenance {
+            Some(own) if own.has_owner => _ = self.announce(own.name.clone(), Duration::ZERO).await,
+            Some(own) => self.expiry = own.until,
+            None => {}
         }
         self.maintenance = None;
+    }
+
+    async fn announce(&mut self, name: String, length: Duration) -> Result<(), String> {
+        let for_ms = length.as_millis() as u64;
+        let owner = self.site.name().to_owned();
+        let request =
+            v1::AnnounceMaintenanceRequest { name, for_ms, force: false, exclusive: for_ms > 0, owner };
+        self.site.request(Request::Maintenance(request)).await
     }
 
     /// Why a fault that has not begun is no longer safe.
@@ -127,7 +125,7 @@ impl<S: Site> Drill<S> {
             return Some(why);
         }
         match &self.maintenance {
-            Some(own) if own.stands(sight, self.site.now()) => None,
+            Some(own) if own.stands(sight, self.site.name()) => None,
             Some(_) => Some("somebody else has changed its maintenance".to_owned()),
             None => check_no_maintenance(sight).err(),
         }

@@ -4,9 +4,10 @@
 //! A [`Drill`] reaches the clock, the managers, the load and the faults only through a [`Site`], so it also runs in
 //! virtual time. It does not create or delete its volume, and sees no data.
 //!
-//! `plan` lists the steps and aims the faults, `drill` takes the steps, `gate` holds the maintenance, and `watch` looks
-//! for a fault's effect.
+//! `plan` lists the steps and aims the faults, `drill` takes the steps, `gate` holds the maintenance, `watch` looks for
+//! a fault's effect, and `disks` keeps track of each disk.
 
+mod disks;
 mod drill;
 mod fault;
 mod gate;

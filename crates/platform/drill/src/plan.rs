@@ -33,6 +33,8 @@ pub(crate) enum Task {
     Move,
     /// Drops a copy and makes it again, where no node is free to take one.
     Rebuild,
+    /// Moves a copy to this storage node, which no other step has used.
+    Visit(String),
     Break(Kind, Target),
 }
 
@@ -52,6 +54,7 @@ impl Task {
             Self::Grow => "grow the volume".to_owned(),
             Self::Move => "move a copy".to_owned(),
             Self::Rebuild => "rebuild a copy".to_owned(),
+            Self::Visit(name) => format!("test the disk of {name}"),
             Self::Break(Kind::Cut, Target::Node { machine, .. }) => format!("cut off machine {machine}"),
             Self::Break(Kind::Reboot, Target::Node { machine, .. }) => format!("reboot machine {machine}"),
             Self::Break(kind, Target::Node { name, .. }) => format!("{} storage node {name}", kind.name()),

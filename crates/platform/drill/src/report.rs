@@ -91,6 +91,8 @@ pub struct Step {
 pub struct Outcome {
     /// The steps that have ended.
     pub steps: Vec<Step>,
+    /// Each storage node, with the reason if its disk was not tested.
+    pub disks: Vec<(String, Option<&'static str>)>,
     /// The troubles that belong to no step.
     pub troubles: Vec<Trouble>,
 }

@@ -11,10 +11,11 @@ pub struct Sight {
     pub volume: v1::Volume,
 }
 
-/// Whether this machine is the one with that host name.
+/// Whether the managers know this machine under that host name.
 pub fn is_host(status: &v1::ClusterStatus, machine: &v1::Machine, host: &str) -> bool {
-    let is_named = machine.name.split('.').next() == host.split('.').next();
-    is_named || status.gateways.iter().any(|one| one.host == host && machine.gateways.contains(&one.id))
+    // Before 0.5.0, they only tell the host names of gateways.
+    let gateways = status.gateways.iter().filter(|one| machine.gateways.contains(&one.id));
+    machine.hosts.iter().chain([&machine.name]).chain(gateways.map(|one| &one.host)).any(|name| name == host)
 }
 
 impl Sight {
@@ -50,11 +51,11 @@ impl Sight {
         self.status.machines.iter().find(|machine| is_it(machine))
     }
 
-    /// The storage nodes and then the machines that are in maintenance, each with the milliseconds that are left.
-    pub(crate) fn in_maintenance(&self) -> impl Iterator<Item = (&str, u64)> {
+    /// The storage nodes and then the machines that are in maintenance.
+    pub(crate) fn in_maintenance(&self) -> impl Iterator<Item = &str> {
         let nodes = self.status.nodes.iter().map(|node| (node.name.as_str(), node.maintenance_ms));
         let machines = self.status.machines.iter().map(|one| (one.name.as_str(), one.maintenance_ms));
-        nodes.chain(machines).filter(|(_, left_ms)| *left_ms > 0)
+        nodes.chain(machines).filter(|(_, left_ms)| *left_ms > 0).map(|(name, _)| name)
     }
 
     /// What has failed on other machines than this one. A storage node that no volume needs does not count.
@@ -86,13 +87,22 @@ impl Sight {
 
     /// A storage node that could take a copy, and has none.
     pub(crate) fn spare_node(&self) -> Option<&v1::Node> {
-        let wanted = || self.volume.placement.iter().flat_map(|placement| &placement.on);
-        self.status.nodes.iter().find(|node| {
-            node.health() == v1::NodeHealth::Online
-                && !matches!(node.mode(), v1::NodeMode::Cordoned | v1::NodeMode::Draining)
-                && wanted().all(|(key, value)| node.labels.get(key) == Some(value))
-                && self.copies().all(|copy| copy.node != node.id)
-        })
+        self.status
+            .nodes
+            .iter()
+            .find(|node| self.why_closed(node).is_none() && self.copies().all(|copy| copy.node != node.id))
+    }
+
+    /// Why a storage node cannot get a copy of the volume.
+    pub(crate) fn why_closed(&self, node: &v1::Node) -> Option<&'static str> {
+        let mut wanted = self.volume.placement.iter().flat_map(|placement| &placement.on);
+        if node.health() != v1::NodeHealth::Online {
+            Some("not online")
+        } else if matches!(node.mode(), v1::NodeMode::Cordoned | v1::NodeMode::Draining) {
+            Some("cordoned or drained")
+        } else {
+            wanted.any(|(key, value)| node.labels.get(key) != Some(value)).then_some("left out by --on")
+        }
     }
 
     /// The request that brings a copy to this node. It takes the nearest one, so that the copies stay as far apart as
@@ -130,6 +140,7 @@ pub(crate) mod tests {
             status.managers.push(v1::Manager { id: number, leader: number == 2, role, ..Default::default() });
             let gateways = vec![host.clone()];
             status.machines.push(v1::Machine {
+                hosts: vec![format!("{host}.example.net")],
                 name: host,
                 nodes,
                 managers: vec![number],
@@ -158,6 +169,14 @@ pub(crate) mod tests {
         }
         sight.status.nodes[3].set_health(v1::NodeHealth::Online);
         assert_eq!(elsewhere(&sight), [false; 2]);
+    }
+
+    #[test]
+    fn a_host_is_the_machine_that_the_managers_say() {
+        let mut status = three_machines().status;
+        status.machines[1].hosts = vec!["host-1.example.org".to_owned()];
+        let found = status.machines.iter().map(|machine| is_host(&status, machine, "host-1.example.org"));
+        assert_eq!(found.collect::<Vec<_>>(), [false, true, false]);
     }
 
     #[test]

@@ -43,6 +43,8 @@ pub enum News<'a> {
 /// A cluster with the drill's volume, on which the checked load runs. Every call ends in bounded time.
 #[allow(async_fn_in_trait, reason = "a drill stays on one thread")]
 pub trait Site {
+    /// The name of the volume, which no other drill has. It also names the owner of the drill's maintenance.
+    fn name(&self) -> &str;
     /// The time.
     fn now(&self) -> Moment;
     /// Lets a fraction of a second pass.

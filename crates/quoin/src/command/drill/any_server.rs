@@ -24,7 +24,13 @@ pub(super) async fn run(args: &DrillArgs, uri: &str, iops: u64) -> Result<(), Fa
         }
         one_step(args, &mut checked, bytes).await
     };
-    report::conclude(args.client.output, result.err().as_slice(), "the server behaves like a disk", json!({}))
+    report::conclude(
+        args.client.output,
+        result.err().as_slice(),
+        "the server behaves like a disk",
+        &[],
+        json!({}),
+    )
 }
 
 /// How much of the export is used. The drill overwrites it, so it must have no data.

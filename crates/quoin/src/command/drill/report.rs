@@ -8,6 +8,7 @@ use quoin_api::v1;
 use quoin_diagnosis::words::latency;
 use quoin_drill::{Outcome, Step, Trouble, Verdict};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -79,6 +80,7 @@ pub(super) struct Ended {
     pub(super) outcome: Outcome,
     pub(super) requests: u64,
     pub(super) copies: u32,
+    pub(super) is_run_cut_short: bool,
     pub(super) kept_volume: Option<String>,
     pub(super) history_file: Option<PathBuf>,
 }
@@ -87,10 +89,12 @@ impl Ended {
     pub(super) fn print(&self, output: Output) -> Result<(), Failure> {
         let troubles = self.outcome.all_troubles();
         let history_file = self.history_file.as_ref().map(|path| path.display().to_string());
+        let disks = self.outcome.disks.iter().map(|(node, why)| json!({ "node": node, "untested": why }));
         let json = json!({
             "requests": self.requests,
             "copies": self.copies,
             "steps": self.outcome.steps.iter().map(step_json).collect::<Vec<_>>(),
+            "disks": disks.collect::<Vec<_>>(),
             "kept_volume": self.kept_volume,
             "history_file": history_file,
         });
@@ -105,7 +109,7 @@ impl Ended {
             (None, Verdict::TooSlow) => "`quoin top` shows what else keeps the cluster busy".to_owned(),
             (None, _) => "`quoin status` and `quoin events` show what has happened to the cluster".to_owned(),
         };
-        conclude(output, &troubles, &self.proven(), json).map_err(|failure| failure.hint(hint))
+        conclude(output, &troubles, &self.proven(), &self.gaps(), json).map_err(|failure| failure.hint(hint))
     }
 
     fn proven(&self) -> String {
@@ -113,11 +117,35 @@ impl Ended {
         if self.copies > 1 {
             text += &format!(", and the {} copies are equal", self.copies);
         }
-        match self.outcome.steps.iter().filter(|step| step.skipped.is_some()).count() {
-            0 => text,
-            skipped => format!("{text}; {} skipped", words::count(skipped, "step was", "steps were")),
-        }
+        let tested = self.outcome.disks.iter().filter(|(_, why)| why.is_none()).count();
+        format!("{text}; {tested} of {} tested", words::count(self.outcome.disks.len(), "disk", "disks"))
     }
+
+    /// What the drill has not shown.
+    fn gaps(&self) -> Vec<String> {
+        let mut gaps = untested(self.outcome.disks.iter().filter_map(|(name, why)| Some((name, (*why)?))));
+        for step in &self.outcome.steps {
+            let gap = step.skipped.as_ref().map(|why| format!("skipped: {} ({why})", step.title));
+            // Each round may skip the same steps.
+            if let Some(gap) = gap.filter(|gap| !gaps.contains(gap)) {
+                gaps.push(gap);
+            }
+        }
+        if self.is_run_cut_short {
+            gaps.push(
+                "--run was stopped before its end, so its result is unknown; --for gives it more time"
+                    .to_owned(),
+            );
+        }
+        gaps
+    }
+}
+
+/// Names the storage nodes whose disks were not tested, with one line for each reason.
+pub(super) fn untested<'a>(nodes: impl Iterator<Item = (&'a String, &'a str)>) -> Vec<String> {
+    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    nodes.for_each(|(name, why)| by_reason.entry(why).or_default().push(name));
+    by_reason.iter().map(|(why, names)| format!("not tested: {} ({why})", names.join(", "))).collect()
 }
 
 fn step_json(step: &Step) -> Value {
@@ -143,19 +171,21 @@ fn step_json(step: &Step) -> Value {
     })
 }
 
-/// Prints the verdict, with `proven` if it is a pass. Any other one is also returned as a failure.
+/// Prints the verdict, with `proven` and the `gaps` if it is a pass. Any other one is also returned as a failure.
 pub(super) fn conclude(
     output: Output,
     troubles: &[Trouble],
     proven: &str,
+    gaps: &[String],
     mut json: Value,
 ) -> Result<(), Failure> {
     let verdict = Verdict::of(troubles);
     let problems: Vec<&str> = troubles.iter().map(|trouble| trouble.text.as_str()).collect();
     json["verdict"] = json!(verdict.name());
     json["problems"] = json!(problems);
+    json["gaps"] = json!(gaps);
     let (kind, summary) = match verdict {
-        Verdict::Passed => return Report::new(format!("\npassed: {proven}\n"), json).print(output),
+        Verdict::Passed => return Report::new(passed(proven, gaps), json).print(output),
         Verdict::Inconclusive => (Kind::Failed, "the drill is inconclusive"),
         Verdict::TooSlow => (Kind::Failed, "the drill has missed its limit"),
         Verdict::Failed => (Kind::Failed, "the drill has not passed"),
@@ -164,6 +194,13 @@ pub(super) fn conclude(
     // The verdict matters more than an error in printing it.
     let _ = Report::new("\n", json).print(output);
     Err(Failure::new(kind, format!("{summary}\n{}", problems.join("\n"))))
+}
+
+fn passed(proven: &str, gaps: &[String]) -> String {
+    match gaps {
+        [] => format!("\npassed: {proven}\n"),
+        _ => format!("\n{}\npassed in part: {proven}\n", gaps.join("\n")),
+    }
 }
 
 pub(super) fn interrupted() -> Failure {

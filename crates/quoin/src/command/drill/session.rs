@@ -41,10 +41,12 @@ async fn drill(cx: &Context<'_>, settings: Settings, stop: &CancellationToken) -
         drill.finish().await
     };
     let ((mut outcome, site), of_command) = tokio::join!(Box::pin(steps), run_command(cx, stop));
-    outcome.troubles.extend(of_command);
+    let is_run_cut_short = of_command == Ok(false);
+    outcome.troubles.extend(of_command.err());
     let requests = site.checked.answered();
     outcome.troubles.extend(site.checked.check_answers().err());
-    let mut ended = Ended { outcome, requests, copies, kept_volume: None, history_file: None };
+    let mut ended =
+        Ended { outcome, requests, copies, is_run_cut_short, kept_volume: None, history_file: None };
     if ended.outcome.verdict() == Verdict::WrongData {
         let name = cx.volume_name();
         if let Err(Failure { message, .. }) = volumes::keep(cx.client, &name).await {
@@ -71,9 +73,10 @@ async fn prepare<'a>(cx: &'a Context<'a>) -> Result<(RealSite<'a>, u32), Failure
     Ok((site, volume.replicas))
 }
 
-/// Runs the user's own load until it ends or the drill does. If it fails, it ends the drill.
-async fn run_command(cx: &Context<'_>, stop: &CancellationToken) -> Option<Trouble> {
-    let command = cx.args.run.as_deref()?;
+/// Runs the user's own load until it ends or the drill does. If it fails, it ends the drill. Returns `false` if it
+/// was cut short.
+async fn run_command(cx: &Context<'_>, stop: &CancellationToken) -> Result<bool, Trouble> {
+    let Some(command) = &cx.args.run else { return Ok(true) };
     let volume = second_volume(cx);
     let variables = [("VOLUME", volume.as_str())];
     let check = Check {
@@ -83,9 +86,10 @@ async fn run_command(cx: &Context<'_>, stop: &CancellationToken) -> Option<Troub
         temporary: &volume,
         variables: &variables,
     };
-    let failure = check.run_until(stop).await.err()?;
-    stop.cancel();
-    Some(Verdict::Failed.because(format!("--run: {}", failure.message)))
+    check.run_until(stop).await.map_err(|failure| {
+        stop.cancel();
+        Verdict::Failed.because(format!("--run: {}", failure.message))
+    })
 }
 
 /// Saves it in the working directory, or else in the one for temporary files.

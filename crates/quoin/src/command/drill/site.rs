@@ -62,6 +62,10 @@ async fn look(managers: &Managers, name: &str) -> Result<Sight, String> {
 }
 
 impl Site for RealSite<'_> {
+    fn name(&self) -> &str {
+        &self.volume
+    }
+
     fn now(&self) -> Moment {
         quoin_os::clock::now()
     }

@@ -59,7 +59,8 @@ impl Finding<'_> {
 
 pub(super) async fn run(client: &Client, gateway: &str, file: &Path) -> Result<(), Failure> {
     let index = load_index(file)?;
-    if hex::encode(&volumes::status(client).await?.cluster_id) != index.cluster {
+    let status = volumes::status(client).await?;
+    if hex::encode(&status.cluster_id) != index.cluster {
         return Err(Failure::bad_usage(format!("{} is from another cluster", file.display()))
             .hint("name that one with --manager"));
     }
@@ -88,7 +89,13 @@ pub(super) async fn run(client: &Client, gateway: &str, file: &Path) -> Result<(
     let proven =
         format!("every flushed write is there, on {} that went down", words::count(tested, "disk", "disks"));
     let json = json!({ "volumes": findings.iter().map(Finding::json).collect::<Vec<_>>() });
-    report::conclude(client.output, &troubles, &proven, json).map_err(|failure| {
+    let gaps = report::untested(status.nodes.iter().filter_map(|node| {
+        match findings.iter().find(|one| one.part.node.as_ref() == Some(&node.name)) {
+            Some(one) => (one.result == Ok(false)).then_some((&node.name, "kept running")),
+            None => Some((&node.name, "left out of the power cut")),
+        }
+    }));
+    report::conclude(client.output, &troubles, &proven, &gaps, json).map_err(|failure| {
         failure.hint("the volumes are kept, and hold up maintenance until `quoin volume delete` removes them; `quoin support-bundle` collects a report")
     })
 }

@@ -112,9 +112,17 @@ struct FleetSite<'a> {
     fault_begins: Option<Moment>,
     /// The start of a request that is never answered.
     hangs_since: Option<Moment>,
+    /// A node that finds and repairs this many damaged extents whenever its copy is read.
+    spoils: Option<(u64, u64)>,
+    /// Whether the managers seem too old to keep the owner of a maintenance.
+    hides_owners: bool,
 }
 
 impl Site for FleetSite<'_> {
+    fn name(&self) -> &str {
+        &self.volume
+    }
+
     fn now(&self) -> Moment {
         self.world.borrow().fleet.managers.now()
     }
@@ -127,7 +135,11 @@ impl Site for FleetSite<'_> {
 
     async fn look(&mut self) -> Result<Sight, String> {
         let fleet = &mut self.world.borrow_mut().fleet;
-        let status = fleet.call(v1::GetStatusRequest { brief: true }).map_err(|refused| refused.message)?;
+        let mut status =
+            fleet.call(v1::GetStatusRequest { brief: true }).map_err(|refused| refused.message)?;
+        if self.hides_owners {
+            status.machines.iter_mut().for_each(|machine| machine.maintenance_owner = None);
+        }
         let request = v1::GetVolumeRequest { name: self.volume.clone(), volume: None };
         Ok(Sight { status, volume: fleet.call(request).map_err(|refused| refused.message)? })
     }
@@ -195,6 +207,11 @@ impl Site for FleetSite<'_> {
     }
 
     async fn check_copies(&mut self) -> Result<(), Trouble> {
+        if let Some((node, extents)) = self.spoils
+            && self.look().await.unwrap().copies().any(|copy| copy.node == node)
+        {
+            self.world.borrow_mut().fleet.nodes[node as usize - 1].errors.damaged_extents += extents;
+        }
         Ok(())
     }
 }
@@ -207,7 +224,15 @@ fn site<'a>(world: &'a RefCell<World>, name: &str) -> FleetSite<'a> {
     fleet.call(request).unwrap();
     let attach = fleet.gateways[0].attach(name);
     fleet.ask(&attach).unwrap();
-    FleetSite { world, volume: name.to_owned(), pretends: None, fault_begins: None, hangs_since: None }
+    FleetSite {
+        world,
+        volume: name.to_owned(),
+        pretends: None,
+        fault_begins: None,
+        hangs_since: None,
+        spoils: None,
+        hides_owners: false,
+    }
 }
 
 fn with(kinds: &[Kind]) -> Settings {
@@ -415,4 +440,57 @@ fn a_drill_that_is_killed_at_any_step_leaves_nothing_behind() {
         fleet.gateways[0].is_idle = false;
         assert!(!world.has_maintenance());
     }
+}
+
+#[test]
+fn repaired_damage_on_any_disk_fails_the_drill() {
+    for (node, extents) in (1..=8).map(|node| (node, 1)).chain([(1, 500_000)]) {
+        let world = World::start(Layout { nodes: 8, ..THREE }, 0);
+        let site = FleetSite { spoils: Some((node, extents)), ..site(&world, "drill") };
+        assert_ends(
+            &drill_until(site, with(&[]), |_| false),
+            Verdict::Failed,
+            &format!("node-{node} has had"),
+        );
+    }
+}
+
+#[test]
+fn every_disk_is_tested_or_named_and_earlier_damage_does_not_count() {
+    let mut fleet = start(Layout { nodes: 8, ..THREE });
+    fleet.nodes[0].errors.damaged_extents = 1;
+    set_mode(&mut fleet, 7, v1::NodeMode::Cordoned);
+    fleet.run(2 * SECOND);
+    let world = World::around(fleet, 0);
+    let outcome = drill_until(site(&world, "drill"), with(&[]), |_| false);
+    assert_eq!(outcome.verdict(), Verdict::Passed, "{outcome:#?}");
+    let expected = (1..=8).map(|node| (format!("node-{node}"), (node == 7).then_some("cordoned or drained")));
+    assert_eq!(outcome.disks, expected.collect::<Vec<_>>());
+}
+
+#[test]
+fn a_drill_leaves_an_operators_maintenance_even_if_it_ends_at_the_same_time() {
+    for hides_owners in [false, true] {
+        let world = World::start(THREE, 0);
+        let site = FleetSite { hides_owners, ..site(&world, "drill") };
+        let mut drill = Drill::new(site, Settings { step_time: MINUTE, ..with(&[Kind::Kill]) });
+        play(&world, vec![Box::pin(drill.run())], |world| {
+            world.faults.iter().any(|(.., time)| world.fleet.managers.now().since(time.start) >= 10 * SECOND)
+        });
+        let for_ms = world.borrow().fleet.single_node(NodeId(1)).maintenance_ms;
+        let request =
+            v1::AnnounceMaintenanceRequest { name: "node-1".to_owned(), for_ms, ..Default::default() };
+        world.borrow_mut().fleet.call(request).unwrap();
+        finish(drill);
+        assert!(world.borrow().has_maintenance());
+    }
+}
+
+#[test]
+fn with_older_managers_a_drill_waits_until_its_maintenance_expires() {
+    let world = World::start(THREE, 0);
+    let site = FleetSite { hides_owners: true, ..site(&world, "drill") };
+    let outcome = drill_until(site, with(&[Kind::Freeze]), |_| false);
+    assert_eq!(outcome.steps.iter().filter(|step| step.is_noticed).count(), 4, "{outcome:#?}");
+    assert!(outcome.verdict() == Verdict::Passed && world.borrow().has_maintenance());
 }

@@ -29,8 +29,8 @@ pub(crate) struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Runs it to its end, or until `stop`, which is no failure.
-    pub(crate) async fn run_until(&self, stop: &CancellationToken) -> Result<(), Failure> {
+    /// Runs it to its end, or until `stop`, which is no failure. Returns whether it has reached its end.
+    pub(crate) async fn run_until(&self, stop: &CancellationToken) -> Result<bool, Failure> {
         let disk = TiedDisk::attach(self.gateway, self.temporary).await;
         if let Err(why) = &disk {
             // The shell's own refusal of the variable would not end a pipeline.
@@ -46,12 +46,12 @@ impl Check<'_> {
         }
         // The command itself is left out, because the managers record this, and it may contain a password.
         match status.map_err(|error| Failure::io("run sh", &error))? {
-            Some(status) if status.success() => Ok(()),
+            Some(status) if status.success() => Ok(true),
             Some(status) => {
                 Err(Failure::failed(format!("your check has failed, with {status}"))
                     .hint("its output is above"))
             }
-            None if stop.is_cancelled() => Ok(()),
+            None if stop.is_cancelled() => Ok(false),
             None => Err(Failure::failed(format!("your check did not end within {}", human(self.timeout)))
                 .hint("--check-timeout gives it more time")),
         }
