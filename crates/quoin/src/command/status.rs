@@ -70,7 +70,7 @@ pub(super) async fn ask_managers(client: &Client, brief: bool) -> Result<Cluster
 }
 
 pub(super) fn too_late(limit: Duration) -> Failure {
-    Failure::unavailable(format!("the cluster managers have not answered within {}", Period(limit)))
+    Failure::unavailable(format!("the cluster managers have not answered within {} s", limit.as_secs_f32()))
         .hint("a majority of them must be running; `quoin manager list` shows the details")
 }
 

@@ -46,7 +46,8 @@ pub(super) async fn run(args: &RunArgs, common: &ClientArgs) -> Result<Report, F
         files.clear();
         return Ok(report(&[]));
     };
-    let mut memory = files.load(delivery.destination());
+    // A run by hand for another cluster must not inherit what was told about this one.
+    let mut memory = files.load(delivery.destination() + common.manager.as_deref().unwrap_or_default());
     // A machine that cannot remember would never see a fault last, so it must not get the claim.
     files.save(&memory)?;
     let mut round =

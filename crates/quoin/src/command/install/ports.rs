@@ -72,7 +72,7 @@ async fn try_all(host: &Host, record: &Record) -> Result<Vec<String>, Failure> {
         match result {
             Ok(errors) => closed.note(&from, &own, &errors),
             Err(failure) => {
-                untried.push(format!("{from} has not tried this machine's ports: {}", failure.message))
+                untried.push(format!("{from} has not tried this machine's ports: {}", failure.message));
             }
         }
     }
