@@ -114,6 +114,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.has_defects {
         begin_defects(world)?;
     }
+    if world.setup.may_rest() {
+        rest_under_faults(world)?;
+    }
     world.heal();
     *healed_ns = world.now;
     if world.setup.has_defects {
@@ -132,6 +135,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     }
     if world.observer.harm.is_any() && !outlive_rot(world)? {
         return checker::check_histories(world);
+    }
+    if world.setup.tests_promises {
+        world.test_first_promise()?;
     }
     until(world, HEALING_MAX, "not everything works again", |world| {
         world.open_closed_volumes();
@@ -194,6 +200,17 @@ fn cause_faults(world: &mut World) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Detaches some volumes, so that the last faults meet copies that nobody uses.
+fn rest_under_faults(world: &mut World) -> Result<(), String> {
+    for id in world.volume_ids() {
+        if world.fault_random.permille(600) {
+            world.rest_volume(id);
+        }
+    }
+    let time = world.fault_random.below(SECOND);
+    step(world, time)
 }
 
 /// Lets the scrub find all damage, and the operator give up what is lost. Returns `false` if the run cannot go on,

@@ -155,6 +155,8 @@ pub(crate) struct Setup {
     pub(crate) backups: BackupSetup,
     /// Whether the last gateway does not know sources and comparisons, until the faults end. Disks keep their format so long.
     pub(crate) has_old_gateway: bool,
+    /// Whether a machine is taken away after the faults, as soon as the cluster says that it can do without.
+    pub(crate) tests_promises: bool,
     /// What happens before the random faults begin.
     pub(crate) episode: Option<Episode>,
     /// Which copies rot, if any do.
@@ -297,6 +299,7 @@ impl Setup {
             backups: BackupSetup::default(),
             has_old_gateway: false,
             episode: scenario.file.episode,
+            tests_promises: seed % 4 == 1,
             rot: scenario
                 .has_rot()
                 .then(|| more.pick(&[Spread::OneCopy, Spread::ByExtent, Spread::Anywhere])),
@@ -335,6 +338,10 @@ impl Setup {
             // Half of the runs would have none.
             setup.faults.extend([Kind::LoseAllManagers; 4]);
         }
+        if setup.tests_promises && !setup.fills {
+            // The smallest disks always count as full.
+            setup.capacity_bytes = setup.capacity_bytes.max(64 << 20);
+        }
         if setup.has_standbys {
             // Their rounds are seconds apart.
             setup.request_gap *= 2;
@@ -350,6 +357,8 @@ impl Setup {
             setup = setup.with_large_maps();
         }
         let setup = if let Some(episode) = setup.episode { setup.with_episode(episode) } else { setup };
+        let is_about_status = matches!(setup.episode, Some(Episode::IdleVolume | Episode::LastingFault));
+        let setup = if is_about_status { setup.with_servers(more) } else { setup };
         let setup = if scenario.has_keys { setup.encrypted(random) } else { setup };
         let setup = if setup.refills {
             Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
@@ -372,7 +381,7 @@ impl Setup {
         let volume = &mut self.volumes[0];
         volume.segments = 1;
         let extents = match episode {
-            Episode::AbsentMachine => 8,
+            Episode::AbsentMachine | Episode::IdleVolume | Episode::LastingFault => 8,
             Episode::Salvage => 24,
             _ => MAPPED_EXTENTS,
         };
@@ -387,6 +396,28 @@ impl Setup {
             operations: self.operations / 2,
             ..self
         }
+    }
+
+    /// The same set-up, often with a gateway on each server, and with managers that stop waiting within the run.
+    fn with_servers(self, random: &mut Random) -> Self {
+        let nodes = self.nodes + usize::from(random.one_in(3));
+        let local_gateways = random.one_in(2);
+        Self {
+            nodes,
+            local_gateways,
+            gateways: if local_gateways { nodes } else { self.gateways },
+            tests_promises: true,
+            replace_after: Duration::from_secs(10),
+            scrub_bytes_per_second: Some(1 << 20),
+            operations: self.operations / 2,
+            ..self
+        }
+    }
+
+    /// Whether volumes may be detached during the last faults. Other runs need their clients to get over the faults.
+    pub(crate) fn may_rest(&self) -> bool {
+        let needs_clients = self.has_defects || self.fills || self.shared || self.rot.is_some();
+        self.tests_promises && !needs_clients && !self.faults.is_empty()
     }
 
     /// The same set-up with clients that wait for a cut to be noticed, and whose gateways are all on one side of it.

@@ -4,7 +4,6 @@ use super::{Finding, Problem, Rank, Subject, disks, in_words};
 use crate::live::NodeReport;
 use crate::remark::Remark;
 use crate::view::View;
-use crate::view::faults::Fault;
 use quoin_api::v1;
 use quoin_cluster::Node;
 use quoin_cluster::planner::repair::{Obstacle, Outlook};
@@ -114,14 +113,15 @@ fn closed(node: &v1::Node, is_paused: bool) -> Option<Remark> {
     })
 }
 
-/// Like [`outlook`], for a node whose disk may be lost. H5: a new disk is offered only if the trouble is not in the network,
-/// and all volumes can do without the old one.
+/// Like [`outlook`], for a node whose disk may be lost. H5: a new disk is offered only if the old one is a likely cause,
+/// and all volumes can do without it.
 pub(super) fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
     let planned = view.duties.repair.outlook(node.id);
     let (rank, remark) = outlook(&node.name, planned);
-    let is_cut_off =
-        view.has_cut_link(node.id) || matches!(view.fault_of(node), Some(Fault::Unreachable { .. }));
-    if planned != Some(Outlook::NoRoom) || is_cut_off || !crate::drain::is_dispensable(view, node) {
+    if planned != Some(Outlook::NoRoom)
+        || view.may_keep_disk(node)
+        || !crate::drain::is_dispensable(view, node)
+    {
         return (rank, remark);
     }
     let command = format!("quoin disk replace {}", node.name);

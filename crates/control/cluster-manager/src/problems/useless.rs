@@ -1,6 +1,6 @@
 //! Copies that are unusable although their storage nodes report.
 
-use super::nodes::outlook_of_lost_disk;
+use super::nodes::{outlook, outlook_of_lost_disk};
 use super::{Finding, Rank, Subject, in_words};
 use crate::duties::Trouble;
 use crate::remark::Remark;
@@ -27,7 +27,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
         let (rank, remark) = match (worst.get(&node.id), view.duties.repair.outlook_while_working(node.id)) {
             (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, node, *count, trouble)),
             (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being rebuilt".into()),
-            (None, Some(_)) => (Rank::Endangered, outlook_of_lost_disk(view, node).1.prefixed("it has lost copies")),
+            (None, blocked @ Some(_)) => (Rank::Endangered, outlook(&node.name, blocked).1.prefixed("it has lost copies")),
             (None, None) => {
                 let setback = view.duties.setbacks.on(node.id)?;
                 let text = format!(

@@ -80,9 +80,10 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Find
         cut_off(view, volume).map(|problem| own(problem).because_of(&blame.lost)),
         on_one_machine(view, volume, message).map(own),
         too_few(view, volume).map(|problem| own(problem).because_of(&blame.lost)),
-        unavailable(message)
-            .or_else(|| hanging(view, volume))
-            .map(|problem| own(problem).because_of(&blame.for_stall(lacks_majority))),
+        unavailable(message).map(|problem| own(problem).because_of(&blame.for_stall(lacks_majority))),
+        hanging(view, volume).map(|problem| {
+            own(problem).because_of(&[blame.all(), blame::failed_nodes(view, volume)].concat())
+        }),
         losses::salvaged(volume).or_else(|| lossy(volume)).map(own),
         fencing(view, volume).map(own),
         sources::find(view, volume, message).map(|problem| own(problem).because_of(&of_sources)),
@@ -265,7 +266,8 @@ fn unavailable(volume: &v1::Volume) -> Option<Problem> {
 
 /// H4: the last resort for a fault that nothing else has found.
 fn hanging(view: &View<'_>, volume: &Volume) -> Option<Problem> {
-    let waiting = view.live.current_report(volume).filter(|report| view.hangs(report))?.waiting;
+    let waiting =
+        view.live.current_report(volume).filter(|report| report.available && view.hangs(report))?.waiting;
     let text = format!("volume {}: a request has been waiting for {}; ", volume.name, in_words(waiting));
     Some((
         Rank::Stalled,

@@ -32,7 +32,11 @@ impl View<'_> {
         !node.health.is_online()
             && self.maintenance(node).is_none()
             && self.node_shut_out(node).is_none()
-            && self.live.node_silence(node) >= self.duties.replace_after().min(LONG_MAX)
+            && self.is_long(self.live.node_silence(node))
+    }
+
+    pub(super) fn is_long(&self, time: Duration) -> bool {
+        time >= self.duties.replace_after().min(LONG_MAX)
     }
 
     /// The absent processes of these machines.

@@ -85,6 +85,16 @@ impl View<'_> {
         Some(replace_after.saturating_sub(age).max(kept_for.unwrap_or_default()))
     }
 
+    /// Whether a node's fault may be over soon, or lies outside its machine. Crashes have many causes besides the disk.
+    pub(crate) fn may_keep_disk(&self, node: &Node) -> bool {
+        match self.oldest_fault(node) {
+            Some((Fault::Unreachable { .. }, _)) => true,
+            Some((Fault::Crashes(_), age)) => node.health.is_online() && !self.is_long(age),
+            Some((Fault::DiskHangs(_) | Fault::ReadsFail, _)) => false,
+            None => self.has_cut_link(node.id),
+        }
+    }
+
     /// A node's oldest fault, and how long it has been observed.
     fn oldest_fault(&self, node: &Node) -> Option<(Fault, Duration)> {
         let crashes = self.live.crash_loop(node.id).map(|(count, age)| (Fault::Crashes(count), age));

@@ -3,12 +3,14 @@
 
 use super::losses_are_explained::Harm;
 use crate::setup::Setup;
+use crate::world::Episode;
 use quoin_storage_node::node::Node;
 
 pub(crate) fn check(setup: &Setup, harm: &Harm, node: &Node, has_lost_records: bool) -> Result<(), String> {
     // A block that a defective disk cannot read for a snapshot's sake is copied as zeros, so that it gets repaired.
     // A rotten record may have been applied before it was lost, so that its block no longer fits the older entry.
-    let may_be_damaged = harm.is_any() || setup.has_defects || has_lost_records;
+    let has_defects = setup.has_defects || setup.episode == Some(Episode::LastingFault);
+    let may_be_damaged = harm.is_any() || has_defects || has_lost_records;
     if may_be_damaged || node.engine().statistics().mismatches == 0 {
         return Ok(());
     }

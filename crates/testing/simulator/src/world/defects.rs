@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    fn begin_defect(&mut self, index: usize, defect: Defect) {
+    pub(super) fn begin_defect(&mut self, index: usize, defect: Defect) {
         self.trace.line(self.now, || format!("node {index} gets the defect {defect:?}"));
         let own = self.nodes[index].machine;
         let gateways: Vec<Machine> = self.gateways.iter().map(|process| process.machine).collect();

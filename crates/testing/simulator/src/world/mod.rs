@@ -1,5 +1,6 @@
 //! The simulated world: machines with their processes, the network between them, clients, and virtual time.
 
+mod advice;
 mod allocated;
 mod backups;
 mod bucket;
@@ -28,6 +29,7 @@ mod operator;
 mod plan;
 mod policy;
 mod power;
+mod promises;
 mod rebuilt;
 mod restores;
 mod rolled_back;

@@ -115,7 +115,7 @@ impl Network {
 
     /// Blocks one direction of a link, whatever other faults begin and end.
     pub(super) fn sever(&mut self, from: Machine, to: Machine) {
-        self.severed.insert((from, to));
+        self.severed.extend((from != to).then_some((from, to)));
     }
 
     /// Turns those into ordinary partitions, which can be ended.

@@ -234,6 +234,11 @@ impl World {
             instance: process.instance.as_bytes().to_vec(),
             data_address: index.to_string(),
             admin_address: "-".into(),
+            machine: if self.setup.tests_promises {
+                format!("machine-{}", process.machine)
+            } else {
+                String::new()
+            },
             capacity_bytes: process.capacity_bytes,
             ..v1::RegisterNodeRequest::default()
         };
@@ -254,7 +259,7 @@ impl World {
                 match ClusterId::from_slice(&reply.cluster_id) {
                     Some(cluster) if request.disk.is_empty() => self.node_may_format(index, cluster),
                     _ if request.asks => self.node_may_start(index),
-                    _ => self.node_registered(index, request, NodeId(reply.node)),
+                    _ => self.node_registered(index, request, &reply),
                 }
             }
             Request::NodeHeartbeat(_) => {
@@ -342,7 +347,13 @@ impl World {
         self.restart_node_later(index);
     }
 
-    fn node_registered(&mut self, index: usize, registration: &v1::RegisterNodeRequest, id: NodeId) {
+    fn node_registered(
+        &mut self,
+        index: usize,
+        registration: &v1::RegisterNodeRequest,
+        reply: &v1::RegisterNodeReply,
+    ) {
+        let id = NodeId(reply.node);
         let now = self.node_moment(index);
         let boot = self.boot_of(index);
         let process = &mut self.nodes[index];
@@ -372,6 +383,7 @@ impl World {
         process.volatile.read_queue =
             Queue::new(process.disk.queueing(), READ_QUEUE_DEPTH, IfBusy::Refuse).ok();
         if let Some(node) = &mut process.node {
+            node.resume_disk_errors(reply.disk_errors);
             let is_always = self.setup.uncached_permille > 0 && self.disk_random.one_in(2);
             node.set_direct_reads(if is_always { DirectReads::Always } else { DirectReads::WhenCold });
         }

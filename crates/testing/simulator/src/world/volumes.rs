@@ -28,6 +28,8 @@ pub(crate) struct UsedVolume {
     pub(super) allocated: Allocated,
     /// No client connects before this time.
     pub(super) away_until: Nanos,
+    /// Nor while this is set, even after the faults.
+    pub(super) is_resting: bool,
     /// Whether any request has succeeded.
     pub(crate) has_answered: bool,
 }
@@ -89,6 +91,7 @@ impl World {
             lock: 0,
             allocated: Allocated::default(),
             away_until: 0,
+            is_resting: false,
             has_answered: false,
             setup,
         };

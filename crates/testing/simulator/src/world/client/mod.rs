@@ -298,7 +298,7 @@ impl World {
     }
 
     fn open_export(&mut self, index: usize) {
-        if self.clients[index].role == Role::Away {
+        if self.clients[index].role == Role::Away || self.volumes[&self.clients[index].volume].is_resting {
             return self.arm_client(index, 20 * MILLISECOND);
         }
         let volume = &self.volumes[&self.clients[index].volume];

@@ -3,6 +3,8 @@
 
 mod absent_machine;
 mod dropped_write;
+mod idle_volume;
+mod lasting_fault;
 mod lost_block;
 mod reverted_disk;
 mod salvage;
@@ -22,6 +24,8 @@ use serde::Deserialize;
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Episode {
     AbsentMachine,
+    IdleVolume,
+    LastingFault,
     LostBlock,
     DroppedWrite,
     RevertedDisk,
@@ -49,6 +53,8 @@ impl World {
         self.await_all_copies()?;
         match episode {
             Episode::AbsentMachine => self.do_without_a_machine(&subject),
+            Episode::IdleVolume => self.harm_an_idle_volume(&subject),
+            Episode::LastingFault => self.live_with_a_fault(&subject),
             Episode::LostBlock => self.lose_a_block(&subject),
             Episode::DroppedWrite => self.drop_a_write(&subject),
             Episode::RevertedDisk => self.revert_a_disk(&subject),
@@ -96,14 +102,14 @@ impl World {
     }
 
     /// Ends a node until it is resumed. Returns the time.
-    fn stop_node(&mut self, index: usize) -> Nanos {
+    pub(super) fn stop_node(&mut self, index: usize) -> Nanos {
         self.trace.line(self.now, || format!("node {index} is stopped"));
         self.kill(Process::Node(index), 0);
         self.nodes[index].is_kept_down = true;
         self.now
     }
 
-    fn resume_node(&mut self, index: usize) {
+    pub(super) fn resume_node(&mut self, index: usize) {
         self.trace.line(self.now, || format!("node {index} is resumed"));
         self.nodes[index].is_kept_down = false;
         self.kill(Process::Node(index), 0);

@@ -2,6 +2,7 @@
 
 use super::shards::RunningShard;
 use super::{Due, Running};
+use crate::world::promises::FOR_EVER;
 use crate::world::{Process, World};
 use quoin_api::v1;
 use quoin_cluster_manager::member::Request;
@@ -45,6 +46,21 @@ impl World {
         }
     }
 
+    /// Stops a gateway in order, until somebody starts it again.
+    pub(in crate::world) fn stop_gateway(&mut self, index: usize) {
+        let now = self.gateway_moment(index);
+        let Some(running) = self.running_gateway(index) else { return };
+        let of_shard: Check<Vec<VolumeId>> = |control, _, _, clients, _| control.volumes_in_use(clients);
+        let shards = (0..running.shards.len()).map(Shard);
+        let in_use: Vec<VolumeId> = shards.flat_map(|shard| running.look(shard, of_shard, now)).collect();
+        let first = running.first();
+        let goodbye = first.control.goodbye(&first.core, &in_use);
+        let exports: Vec<_> = self.gateways[index].exports().collect();
+        exports.into_iter().for_each(|export| self.release_volume(index, export.id));
+        self.operate(Request::GatewayHeartbeat(goodbye));
+        self.kill(Process::Gateway(index), FOR_EVER);
+    }
+
     /// The check of one of the other shards.
     pub(super) fn pass_news_on(&mut self, index: usize, shard: Shard) {
         let now = self.gateway_moment(index);
@@ -67,7 +83,7 @@ impl World {
     }
 
     pub(super) fn gateway_heartbeat(&mut self, index: usize) {
-        let (now, probes) = (self.gateway_moment(index), self.setup.has_defects);
+        let (now, probes) = (self.gateway_moment(index), self.setup.has_defects || self.setup.tests_promises);
         let Some(running) = self.running_gateway(index) else { return };
         let request = running.look(Shard::FIRST, Control::heartbeat, now);
         let request = request.map(|request| v1::GatewayHeartbeatRequest {
