@@ -35,6 +35,8 @@ const SEEDS: &[(&str, u64)] = &[
     ("restores-salvages", 2),
     ("absences", 15),
     ("clones-absences", 3),
+    ("verdicts", 45),
+    ("idle", 15),
     ("swarm", 25),
     ("groups", 15),
     ("regroups", 10),

@@ -293,7 +293,7 @@ pub(crate) fn verdict(
         ),
     });
     if condition == Condition::Unprotected && lacks_managers {
-        text += " With --min-copies 1, two copies are enough only if there are three cluster managers.";
+        text += " With --min-copies 1, two copies are enough only if there are three cluster managers on different machines.";
     }
     v1::Verdict { condition: condition.into(), text, volumes: all, unprotected }
 }

@@ -34,6 +34,8 @@ pub struct Gateway {
     pub knows_limits: bool,
     /// For how long limits have held back each of its volumes, and still do.
     pub held_back_ms: u64,
+    /// The age of the oldest request of each of its volumes.
+    pub waiting_ms: u64,
     /// The requests that it has ever answered.
     pub load: v1::Load,
     /// Whether its watch delivers nothing, although its heartbeats arrive.
@@ -117,6 +119,7 @@ impl Gateway {
             is_idle: false,
             knows_limits: true,
             held_back_ms: 0,
+            waiting_ms: 0,
             load: v1::Load::default(),
             is_watch_stalled: false,
             view_delay: Duration::ZERO,
@@ -159,6 +162,14 @@ impl Gateway {
         let last = v1::GatewayHeartbeatRequest { leaving: true, ..self.heartbeat.clone() };
         managers.heartbeat(&last, Request::GatewayHeartbeat);
         self.life = Life::Dead;
+    }
+
+    /// The same, while its clients are still connected.
+    pub fn stop_under_clients(&mut self, managers: &mut Managers) {
+        let in_use = self.heartbeat.attachments.iter().filter(|report| report.clients > 0);
+        self.heartbeat.stranded = in_use.map(|report| report.volume).collect();
+        self.stop(managers);
+        self.heartbeat.stranded.clear();
     }
 
     /// Starts another process after the last one has ended.
@@ -308,6 +319,7 @@ impl Gateway {
         self.heartbeat.load = Some(self.load);
         for report in &mut self.heartbeat.attachments {
             (report.held_back_ms, report.at_limit) = (self.held_back_ms, self.held_back_ms > 0);
+            report.waiting_ms = self.waiting_ms;
         }
         if self.is_idle {
             self.heartbeat.attachments.iter_mut().for_each(|report| report.clients = 0);

@@ -62,7 +62,7 @@ fn volumes_with_work(view: View<'_>) -> BTreeMap<VolumeId, &Volume> {
     let pairs = troubled.filter_map(volume).filter(|volume| volume.may_shrink() && !volume.deleting);
     let damaged = duties.damage.volumes().filter_map(volume);
     let all = state.tended_volumes().chain(state.volumes_to_shrink()).chain(damaged).chain(pairs);
-    let unchecked = view.volumes_to_check().filter_map(volume).filter(|volume| volume.attachment.is_none());
+    let unchecked = view.some_to_check().filter_map(volume).filter(|volume| volume.attachment.is_none());
     all.chain(unchecked).map(|volume| (volume.id, volume)).collect()
 }
 

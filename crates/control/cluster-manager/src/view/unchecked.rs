@@ -4,7 +4,11 @@
 use super::View;
 use crate::live::NodeReport;
 use quoin_cluster::Volume;
+use quoin_types::random::Random;
 use quoin_types::{Epoch, NodeId, VolumeId};
+
+/// About how many volumes are offered to stewards at a time.
+const OFFERED_MAX: usize = 1024;
 
 impl View<'_> {
     /// Whether a volume is detached, and its copies may differ.
@@ -25,16 +29,34 @@ impl View<'_> {
         self.online_reports().any(|report| report.more_unchecked || !report.unchecked.is_empty())
     }
 
-    /// The volumes for which a node has asked for a check. One may come several times.
-    pub(crate) fn volumes_to_check(&self) -> impl Iterator<Item = VolumeId> {
-        self.online_reports().flat_map(|report| report.unchecked.iter().copied())
+    /// Some of the volumes for which nodes have asked for a check. They change with time, so that those which cannot be
+    /// checked keep no others waiting.
+    pub(crate) fn some_to_check(&self) -> impl Iterator<Item = VolumeId> {
+        let lists: Vec<_> =
+            self.online_reports().map(|report| &report.unchecked).filter(|list| !list.is_empty()).collect();
+        let share = OFFERED_MAX.div_ceil(lists.len().max(1));
+        let mut random = Random::new(self.now().as_millis());
+        lists.into_iter().flat_map(move |list| {
+            list.iter().cycle().skip(random.index(list.len())).take(share.min(list.len())).copied()
+        })
     }
 
-    /// Whether a volume is among those.
+    /// Whether a node has asked for a check of a volume.
     pub(crate) fn is_to_be_checked(&self, volume: &Volume) -> bool {
         let mut reports =
             self.state.outline(volume).nodes.iter().filter_map(|node| self.report_if_online(*node));
         reports.any(|report| report.unchecked.contains(&volume.id))
+    }
+
+    /// Whether some node has started so recently that what it says about its copies, or what gateways say about its
+    /// address, is still to come.
+    pub(crate) fn awaits_first_checks(&self) -> bool {
+        self.state.nodes().values().any(|node| {
+            self.report_if_online(node.id).is_some_and(|report| {
+                (report.more_unchecked && report.unchecked.is_empty())
+                    || (self.duties.probes.is_unreached(self.live, node) && !self.has_cut_link(node.id))
+            })
+        })
     }
 
     fn online_reports(&self) -> impl Iterator<Item = &NodeReport> {

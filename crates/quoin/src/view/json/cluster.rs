@@ -64,6 +64,7 @@ impl From<v1::ClusterSpace> for Space {
 
 #[derive(Serialize)]
 struct Cause {
+    key: Option<String>,
     rank: &'static str,
     text: String,
     machine: Option<String>,
@@ -247,6 +248,7 @@ impl From<&v1::Cause> for Cause {
     fn from(cause: &v1::Cause) -> Self {
         let [volume_id, node_id] = [cause.volume, cause.node].map(|id| (id != 0).then_some(id));
         Self {
+            key: some(&cause.key),
             rank: rank(cause.rank()),
             text: cause.text.clone(),
             machine: some(&cause.machine),

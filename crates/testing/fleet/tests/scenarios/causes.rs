@@ -148,3 +148,97 @@ fn the_last_manager_names_the_machines_of_the_others_and_tells_what_it_has_store
     assert_eq!((known.nodes.len(), known.volumes.len()), (3, 2));
     assert!(known.nodes.iter().all(|node| node.health() != v1::NodeHealth::Online), "nobody can tell");
 }
+
+#[test]
+fn firewalls_on_all_machines_are_one_cause_and_no_machine_may_stop() {
+    let mut fleet = three_machines(3, 0);
+    for (own, gateway) in (1..).zip(&mut fleet.gateways) {
+        gateway.cut_off_from = (1..=3).filter(|node| *node != own).collect();
+    }
+    fleet.run(20 * SECOND);
+    let status = ask_status(&mut fleet);
+    let [cause] = &status.causes[..] else { panic!("{:#?}", status.causes) };
+    assert!(cause.text.contains("a firewall on each") && cause.advice.contains("port 7410"), "{cause:#?}");
+    assert!(status.nodes.iter().all(|node| node.detail.starts_with("cut off from gateways")), "{status:#?}");
+    maintenance::assert_refused(&mut fleet, 1, "not every gateway is known to reach node-2");
+
+    change_leader(&mut fleet);
+    for _ in 0..20 {
+        assert!(!is_healthy(&fleet), "a new leader has no proof yet");
+        fleet.run(SECOND);
+    }
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.cut_off_from.clear());
+    fleet.until(10 * SECOND, is_healthy);
+}
+
+#[test]
+fn a_cut_cable_blames_neither_end_and_lets_only_those_stop() {
+    let mut fleet = three_machines(3, 0);
+    fleet.gateways[0].cut_off_from.insert(2);
+    fleet.gateways[1].cut_off_from.insert(1);
+    fleet.run(20 * SECOND);
+    let causes = ask_status(&mut fleet).causes;
+    let [cause] = &causes[..] else { panic!("{causes:#?}") };
+    assert!(cause.text.starts_with("machines host-1 and host-2 cannot reach each other"), "{cause:#?}");
+    maintenance::assert_refused(&mut fleet, 3, "would lose their majority");
+    maintenance::announce(&mut fleet, 1).unwrap();
+}
+
+#[test]
+fn a_gateway_that_is_stopped_under_clients_is_a_cause_until_nobody_waits() {
+    let mut fleet = three_machines(3, 3);
+    let waited_for = |fleet: &mut Fleet| -> Vec<String> {
+        fleet.run(10 * SECOND);
+        let keys = ask_status(fleet).causes.into_iter().map(|cause| cause.key);
+        keys.filter_map(|key| key.strip_prefix("gateway/").map(str::to_owned)).collect()
+    };
+    let second = GatewayId("gateway-2".into());
+    let of_second = fleet.state().volumes_attached_to(&second).next().unwrap().name.clone();
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.stop_under_clients(&mut fleet.managers));
+    assert_eq!(waited_for(&mut fleet).len(), 3);
+    assert_eq!(ask_status(&mut fleet).verdict.unwrap().condition(), v1::Condition::Stalled);
+    change_leader(&mut fleet);
+    assert_eq!(waited_for(&mut fleet).len(), 3, "the next leader knows it, too");
+    let stored = quoin_cluster::State::decode(&fleet.state().encode()).unwrap();
+    assert_eq!(stored.stranded(), fleet.state().stranded());
+
+    fleet.gateways[0].start();
+    assert_eq!(waited_for(&mut fleet), ["gateway-2", "gateway-3"]);
+    fleet.ask(&fleet.gateways[0].attach(&of_second)).unwrap();
+    assert_eq!(waited_for(&mut fleet), ["gateway-3"]);
+    fleet.call(v1::ForgetGatewayRequest { name: "gateway-3".into(), keep_certificate: false }).unwrap();
+    fleet.until(MINUTE, is_healthy);
+    assert!(fleet.state().stranded().is_empty());
+}
+
+#[test]
+fn a_request_that_hangs_is_a_cause_although_nobody_complains() {
+    let mut fleet = three_machines(3, 3);
+    fleet.gateways[0].waiting_ms = 29_000;
+    fleet.run(2 * SECOND);
+    assert!(is_healthy(&fleet));
+    fleet.gateways[0].waiting_ms = 31_000;
+    fleet.run(2 * SECOND);
+    assert!(!is_healthy(&fleet));
+    assert_says(&fleet, "a request has been waiting for 31 s");
+    assert_eq!(ask_status(&mut fleet).verdict.unwrap().condition(), v1::Condition::Stalled);
+}
+
+#[test]
+fn the_verdict_promises_less_if_the_managers_depend_on_one_machine() {
+    let mut fleet = three_machines(1, 1);
+    fleet.managers.network.hosts.insert(2, host(0));
+    fleet.managers.restart(1);
+    fleet.run(30 * SECOND);
+    let text = ask_status(&mut fleet).verdict.unwrap().text;
+    assert!(text.ends_with("but none can be opened while host-1 is down."), "{text}");
+    let pair = v1::CreateVolumeRequest {
+        name: "pair".into(),
+        size_bytes: 1 << 30,
+        replicas: 2,
+        min_replicas: 1,
+        ..Default::default()
+    };
+    fleet.call(pair).unwrap();
+    assert_eq!(ask_status(&mut fleet).verdict.unwrap().unprotected, 1);
+}

@@ -191,7 +191,7 @@ fn copies_behind_a_broken_link_move_and_those_of_other_gateways_stay() {
     fleet.gateways[0].cut_off_from.insert(2);
     fleet.run(MINUTE);
     assert_says(&fleet, "(its gateway cannot reach it); it will be replaced in");
-    fleet.until(3 * MINUTE, is_at_rest);
+    fleet.until(3 * MINUTE, is_at_rest_with_a_cut_link);
     let begun = copies_begun(&fleet);
     fleet.run(15 * MINUTE);
     assert_eq!((of_gateway(&fleet, "gateway-1"), copies_begun(&fleet)), (0, begun));
@@ -334,7 +334,16 @@ fn a_steward_that_cannot_reach_the_copies_is_replaced() {
     let mut fleet = start(Layout { attached: 0, ..SMALL });
     fleet.gateways[0].cut_off_from = (1..=5).collect();
     fleet.nodes[4].kill();
-    fleet.until(6 * MINUTE, |fleet| copies_on(fleet, 5) == 0 && is_at_rest(fleet));
+    fleet.until(6 * MINUTE, |fleet| copies_on(fleet, 5) == 0 && is_at_rest_with_a_cut_link(fleet));
+}
+
+/// Repairs can get around a cut link, but it stays a problem.
+fn is_at_rest_with_a_cut_link(fleet: &Fleet) -> bool {
+    let findings = fleet.status(false).findings;
+    let mut serious = findings.iter().filter(|finding| finding.rank() != v1::FindingRank::Notable);
+    fleet.state().tended_volumes().next().is_none()
+        && serious.next().is_some_and(|first| first.text.contains(" cannot reach "))
+        && serious.all(|finding| finding.text.contains("not every gateway can reach"))
 }
 
 /// Two lasting faults at a time, among disks and copies of many sizes.
@@ -363,6 +372,8 @@ fn whatever_is_broken_every_repair_ends_and_the_cluster_comes_to_rest() {
             quiet = if std::mem::replace(&mut begun, copies_begun(fleet)) == begun { quiet + 1 } else { 0 };
             quiet > 600
         });
-        assert!(is_at_rest(&fleet), "seed {seed}: {:#?}", fleet.status(true).problems);
+        let is_cut = fleet.gateways.iter().any(|gateway| !gateway.cut_off_from.is_empty());
+        let rests = if is_cut { is_at_rest_with_a_cut_link } else { is_at_rest };
+        assert!(rests(&fleet), "seed {seed}: {:#?}", fleet.status(true).problems);
     }
 }

@@ -133,7 +133,8 @@ fn plan_maintenance(
         && let Some(why) = leaving.obstacle(cx)
     {
         // A new leader may just not have heard from everybody yet.
-        if cx.live.gateways_known_for() <= cx.live.patience() && cx.has_time_for(TIME_TO_ANSWER) {
+        let is_early = cx.live.gateways_known_for() <= cx.live.patience() || cx.view().awaits_first_checks();
+        if is_early && cx.has_time_for(TIME_TO_ANSWER) {
             return Ok(Step::Wait(Until::Decidable));
         }
         let hint = "ask again when the other machines are back and in sync, and their maintenance has ended \
