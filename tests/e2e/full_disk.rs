@@ -158,6 +158,7 @@ fn nodes_on_one_filesystem_have_no_more_free_space_together_than_it_has() {
     });
     let said = dev.quoin(&["status", "--without", "node-1,node-2"]).stdout;
     assert!(said.contains("1 of 1 volume would stop") && said.contains(": vol1"), "{said}");
+    assert!(said.contains("left, a majority"), "the managers only share the nodes' address: {said}");
 }
 
 #[test]

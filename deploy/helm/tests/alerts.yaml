@@ -7,6 +7,8 @@ tests:
       - {series: 'quoin_storage_node_used_bytes{pod="good"}', values: 85+0x15 99+0x4}
       - {series: 'quoin_storage_node_capacity_bytes{pod="bad"}', values: 100+0x20}
       - {series: 'quoin_storage_node_capacity_bytes{pod="good"}', values: 100+0x20}
+      - {series: 'quoin_manager_disk_free_ratio{pod="bad"}', values: 0.09+0x20}
+      - {series: 'quoin_manager_disk_free_ratio{pod="good"}', values: 0.1+0x20}
       # A follower counts no node as online.
       - {series: 'quoin_manager_nodes{pod="bad"}', values: 3+0x20}
       - {series: 'quoin_manager_nodes{pod="good"}', values: 3+0x20}
@@ -34,6 +36,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="QuoinDiskFilling",pod="bad"}', value: 1}
+          - {labels: '{alertname="QuoinDiskNearlyFull",pod="bad"}', value: 1}
           - {labels: '{alertname="QuoinStorageNodeAway",pod="bad"}', value: 1}
           - {labels: '{alertname="QuoinStorageNodeFaulty",pod="bad"}', value: 1}
           - {labels: '{alertname="QuoinClockWrong",pod="bad"}', value: 1}

@@ -20,6 +20,8 @@ pub(crate) struct Machine {
     /// For people, and unique.
     pub(crate) name: String,
     pub(crate) id: String,
+    /// Whether an operator has chosen that id.
+    pub(crate) is_named: bool,
     /// The host names that its processes report. In containers, each may have its own.
     pub(crate) hosts: BTreeSet<String>,
     pub(crate) processes: Vec<Process>,
@@ -216,6 +218,7 @@ fn name_all(groups: &BTreeMap<&str, Vec<&Clues>>) -> Vec<Machine> {
         all.push(Machine {
             name: if is_clear { name.to_owned() } else { format!("{name} ({})", members[0].title) },
             id: id.to_owned(),
+            is_named: members.iter().any(|member| member.is_named()),
             hosts: members
                 .iter()
                 .map(|member| member.host.name.clone())

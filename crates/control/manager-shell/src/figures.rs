@@ -104,7 +104,15 @@ impl Collector for Figures {
 }
 
 fn encode_space(shared: &Shared, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let space = shared.view(clock::now(), |view| ClusterSpace::of(&view.nodes()));
+    let nodes = shared.view(clock::now(), |view| view.nodes());
+    let help = "The share of a disk that new writes can take, as far as its filesystem has room";
+    let mut family = encoder.encode_descriptor("disk_free_ratio", help, None, MetricType::Gauge)?;
+    for node in &nodes {
+        let Some(free) = node.free_bytes else { continue };
+        let ratio = ConstGauge::new(free as f64 / node.usable_bytes().max(1) as f64);
+        ratio.encode(family.encode_family(&[("storage_node", node.name.as_str())])?)?;
+    }
+    let space = ClusterSpace::of(&nodes);
     let help = "The capacity of all disks: used, free, reserved or offline";
     let mut family = encoder.encode_descriptor("space_bytes", help, None, MetricType::Gauge)?;
     for (state, bytes) in space.parts() {

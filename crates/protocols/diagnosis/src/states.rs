@@ -117,7 +117,7 @@ pub const fn node_health(health: NodeHealth) -> (Mood, &'static str) {
 /// `1 GiB of 10 GiB`. A disk from which the leader has no report is not called empty.
 pub fn node_space(node: &Node) -> String {
     let used = node.reported_used_bytes().map_or_else(|| "?".to_owned(), |bytes| Size(bytes).to_string());
-    format!("{used} of {}", Size(node.capacity_bytes))
+    format!("{used} of {}", Size(node.usable_bytes()))
 }
 
 /// Whether a storage node's disk keeps failing.

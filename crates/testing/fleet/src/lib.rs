@@ -220,6 +220,8 @@ impl Fleet {
             cannot_pull: nodes(|node| node.defect == Some(Defect::CannotPull)),
         };
         for (index, node) in self.nodes.iter_mut().enumerate() {
+            // A new copy takes all its space at once here, so a neighbour's older report would be off by a whole copy.
+            let index = node.filesystem.as_ref().map_or(index, |(nodes, _)| nodes[0].0 as usize);
             node.step(&mut self.managers, &self.gateways, &self.sizes, is_due(index));
         }
         for (index, gateway) in self.gateways.iter_mut().enumerate() {

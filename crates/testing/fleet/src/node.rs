@@ -36,6 +36,8 @@ pub struct Node {
     pub knows_snapshot_reserve: bool,
     /// The host name that it reports.
     pub host: String,
+    /// The nodes on its filesystem, and the size of that. Older versions report none.
+    pub filesystem: Option<(Vec<NodeId>, u64)>,
     /// The format of its disk.
     pub disk_format: u32,
     /// The id that it has, or had when it last ran.
@@ -88,6 +90,7 @@ impl Node {
             knows_encryption: true,
             knows_snapshot_reserve: true,
             host: String::new(),
+            filesystem: None,
             disk_format: 3,
             space: BTreeMap::new(),
             heartbeats: 0,
@@ -188,6 +191,10 @@ impl Node {
                 start_count: self.who.start_count,
                 used_bytes: used_bytes.min(self.who.capacity_bytes),
                 copy_sizes,
+                filesystem: self
+                    .filesystem
+                    .as_ref()
+                    .map(|(nodes, bytes)| sizes.room(&managers.leader().state(), nodes, *bytes)),
                 number: self.heartbeats,
                 space: std::mem::take(&mut self.space),
                 disk_stuck_ms: disk_stuck_ms.unwrap_or(0),

@@ -31,6 +31,12 @@ impl CopyBytes {
         bytes + usual * self.usual
     }
 
+    /// What these nodes leave of a filesystem of this size.
+    pub(crate) fn room(&self, state: &State, nodes: &[NodeId], bytes: u64) -> v1::FilesystemRoom {
+        let available_bytes = bytes.saturating_sub(nodes.iter().map(|node| self.used(state, *node)).sum());
+        v1::FilesystemRoom { id: format!("{nodes:?}"), available_bytes, held_bytes: 0 }
+    }
+
     /// The sizes of a node's copies, each time beginning with another volume.
     pub(crate) fn some<'a>(
         &'a self,

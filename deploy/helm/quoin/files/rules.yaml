@@ -20,6 +20,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.pod }} returned damaged data. Replace it if that happens again.
+      - alert: QuoinDiskNearlyFull
+        expr: quoin_manager_disk_free_ratio < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Only {{ $value | humanizePercentage }} of the disk of {{ $labels.storage_node }} is free. Add storage, trim
+            volumes, or see what else uses its filesystem.
       - alert: QuoinStorageNodeAway
         expr: (quoin_manager_nodes - quoin_manager_nodes_online > 0) and quoin_manager_raft_is_leader == 1
         for: 5m

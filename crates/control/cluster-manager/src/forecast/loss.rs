@@ -39,8 +39,11 @@ impl<'a> Loss<'a> {
         }
         let processes: BTreeSet<&Process> = machines.values().flat_map(|one| &one.processes).collect();
         let mut nodes: BTreeSet<NodeId> = machines.values().flat_map(|one| one.nodes()).collect();
+        // Unlike maintenance, a forecast believes an operator who has given a manager a machine of its own.
         let goes = |address: &str| {
-            processes.contains(&Process::Manager(address.to_owned())) || all.may_stop_with(address, &nodes)
+            let manager = Process::Manager(address.to_owned());
+            let is_certain = all.of(&manager).is_some_and(|machine| machine.is_named);
+            processes.contains(&manager) || (!is_certain && all.may_stop_with(address, &nodes))
         };
         let managers = Tally::of(voters, |(id, answers)| {
             *answers && view.state.managers().get(id).is_some_and(|manager| !goes(&manager.address))

@@ -79,8 +79,12 @@ pub(super) fn used(node: &Node) -> Cell {
     if node.reported_used_bytes().is_none() {
         return cell;
     }
-    let note = if node.health() == NodeHealth::Unreachable { "when it last reported" } else { "" };
-    cell.meter(Some(percent(node.used_bytes, node.capacity_bytes))).note(note)
+    let note = match node.health() {
+        NodeHealth::Unreachable => "when it last reported",
+        _ if node.unbacked_bytes > 0 => "limited by its filesystem",
+        _ => "",
+    };
+    cell.meter(Some(percent(node.used_bytes, node.usable_bytes()))).note(note)
 }
 
 pub(super) fn figures<'a>(

@@ -4,6 +4,9 @@ quoin status
 # In a script, wait until any one machine may stop
 quoin status --wait=5m --output json
 
+# See what would happen if the machine of a storage node failed
+quoin status --without node-1
+
 # Create a volume with three copies
 quoin volume create db --size 10GiB
 

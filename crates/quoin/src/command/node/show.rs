@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::command::volume;
 use crate::failure::Failure;
 use crate::units::duration::human;
+use crate::units::size::Size;
 use crate::view::{Report, json, lists, placement, table, words};
 use clap::Args;
 use quoin_api::v1::{Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
@@ -84,7 +85,7 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         ("data address", node.data_address.clone()),
         ("admin address", node.admin_address.clone()),
         ("disk", hex::encode(&node.disk)),
-        ("used", words::node_space(node)),
+        ("used", space(node)),
         ("copies", copies(node)),
         ("damage", damage(node)),
         ("starts", node.start_count.to_string()),
@@ -106,4 +107,15 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
     text.push('\n');
     text.push_str(&table::table(&["VOLUME", "SEGMENT", "COPY", "HEALTH"], rows, 0, "it holds no copies"));
     text
+}
+
+fn space(node: &Node) -> String {
+    let used = words::node_space(node);
+    match node.unbacked_bytes {
+        0 => used,
+        _ => format!(
+            "{used}; its capacity is {}, but its filesystem is shared or too small",
+            Size(node.capacity_bytes)
+        ),
+    }
 }
