@@ -17,7 +17,11 @@ const DEPTH_MAX: u8 = 8;
 
 fn without_links(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
-    path.ancestors().find_map(|above| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?)))
+    let real = path
+        .ancestors()
+        .find_map(|above| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?)))?;
+    // Joining nothing leaves a slash at the end, with which a device is not found.
+    Some(real.components().collect())
 }
 
 /// What is known about this machine's storage.
@@ -214,6 +218,11 @@ mod tests {
         assert!(logs("/tmp/disk", Some("/etc/quoin/role.toml")));
         assert!(!logs("/srv/disk", Some("/etc/quoin/role.toml")));
         assert!(!logs("/tmp/disk", Some("/tmp/role.toml")) && !logs("/tmp/disk", None));
+    }
+
+    #[test]
+    fn a_device_is_not_taken_for_a_missing_directory_in_dev() {
+        assert!(without_links(Path::new("/dev/null")).unwrap().exists());
     }
 
     #[test]
