@@ -13,7 +13,6 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 /// How many blocks rot, and within how many at the beginning of the data file, which is used first.
 const ROTTEN_BLOCKS: u32 = 200;
@@ -62,7 +61,7 @@ impl Injector<'_> {
             .timeline
             .count("rotten extents repaired", metric("repaired_extents_total").unwrap_or(0.0) as u64);
         // So much rot marks the disk as failing. Only what the managers have heard of can be cleared.
-        let repaired_at = Instant::now();
+        let repaired_at = quoin_e2e::clock::now();
         self.site.timeline.until("the node's next report", || {
             let waited_ms = repaired_at.elapsed().as_millis() as u64;
             let shown = self.site.ask(&format!("node show {node}"))?;
