@@ -6,9 +6,9 @@ use crate::*;
 
 /// Puts some nodes on a filesystem of this size.
 fn share(fleet: &mut Fleet, nodes: &[u64], gib: u64) {
+    let ids: Vec<NodeId> = nodes.iter().map(|node| id_of(fleet, *node)).collect();
     for node in nodes {
-        fleet.nodes[*node as usize - 1].filesystem =
-            Some((nodes.iter().copied().map(NodeId).collect(), gib << 30));
+        fleet.nodes[*node as usize - 1].filesystem = Some((ids.clone(), gib << 30));
     }
     fleet.run(2 * SECOND);
 }
