@@ -22,9 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most work for one answer. The unit is a glance at one copy.
 const WORK_MAX: u64 = 1_000_000;
 /// The work for an affected volume, apart from that for its copies.
-const VOLUME_WORK: u64 = 16;
-/// The work of finding out how healthy a copy is.
-const HEALTH_WORK: u64 = 10;
+const VOLUME_WORK: u64 = 32;
+/// The work of finding out how healthy a copy is, or what would become of it.
+const COPY_WORK: u64 = 10;
 /// The most volumes that are named for each effect.
 const NAMED_MAX: usize = 1000;
 
@@ -121,7 +121,7 @@ impl Forecast<'_> {
         if self.triage.is_well(volume) && volume.served_segments().iter().all(keeps_majority) {
             return None;
         }
-        self.work += HEALTH_WORK * copies;
+        self.work += COPY_WORK * copies;
         let is_good = |copy: &v1::Replica| self.view.is_good(volume, copy);
         let effect = |half: Vec<&v1::Replica>| {
             let damaged = self.triage.damaged_on(volume);
@@ -173,6 +173,7 @@ impl Forecast<'_> {
         let mut means = BTreeMap::new();
         let mean = |node| *means.entry(node).or_insert_with(|| live.mean_copy_bytes(state, volume.id, node));
         for (fate, bytes) in self.rehearsal.rebuild(volume, mean) {
+            self.work += COPY_WORK;
             let all = &mut self.answer;
             let (copies, sum) = match fate {
                 Fate::Rebuilt => (&mut all.rebuilt_copies, &mut all.rebuilt_bytes),

@@ -176,3 +176,20 @@ fn an_answer_that_would_take_too_long_says_what_it_leaves_out() {
     assert!(forecast.not_examined > 0 && forecast.stopping > 0);
     assert_eq!(forecast.not_examined + forecast.stopping, 600);
 }
+
+#[test]
+fn room_is_still_counted_when_there_are_too_many_copies_to_find_the_best_place_for_each() {
+    let layout = Layout {
+        nodes: 90,
+        volumes: 90,
+        segments: 32,
+        attached: 0,
+        copy_bytes: 1 << 30,
+        capacity_bytes: 140 << 30,
+        checks_watches: false,
+        ..SIX
+    };
+    let forecast = without(&mut start(layout), &["zone-1"]);
+    // Each of the other 60 nodes has 96 copies on average, and may have 133.
+    assert_eq!((forecast.rebuilt_copies, forecast.unplaced_copies), (60 * 37, 90 * 32 - 60 * 37));
+}

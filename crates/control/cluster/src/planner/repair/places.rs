@@ -176,14 +176,17 @@ impl<'a> Places<'a> {
         (situation.condition(load.node).trust == Trust::Suspect, beside.in_zone(&load.zone))
     }
 
+    /// Whether a node can get a new copy, even if it is busy now.
+    fn can_take(&self, volume: &Volume, beside: &Beside<'_>, load: &NodeLoad, bytes: u64) -> bool {
+        load.replicas_left > 0
+            && Self::suits(self.state, volume, beside, load)
+            && Self::has_room(self.state, &self.filesystems, self.need, load, bytes)
+            && !self.situation.is_paused(volume, load.node)
+    }
+
     /// The rank of the best place for a new copy, even if it has to wait for that.
     fn best_rank(&self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<(bool, usize)> {
-        let suits = |load: &&NodeLoad| {
-            load.replicas_left > 0
-                && Self::suits(self.state, volume, beside, load)
-                && Self::has_room(self.state, &self.filesystems, self.need, load, bytes)
-                && !self.situation.is_paused(volume, load.node)
-        };
+        let suits = |load: &&NodeLoad| self.can_take(volume, beside, load, bytes);
         let ranks = || self.nodes.iter().filter(suits).map(|load| Self::rank(self.situation, beside, load));
         ranks().find(|rank| *rank == (false, 0)).or_else(|| ranks().min())
     }
@@ -248,6 +251,28 @@ impl<'a> Places<'a> {
     pub(super) fn eventually(&mut self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<NodeId> {
         let best = self.best_rank(volume, beside, bytes)?;
         self.place(volume, beside, bytes, best, usize::MAX)
+    }
+
+    /// Like [`Places::eventually`], but takes the first node that will do. `tried` counts the nodes of all such
+    /// searches, and each begins where the last one has ended.
+    pub(super) fn anywhere(
+        &mut self,
+        volume: &Volume,
+        beside: &Beside<'_>,
+        bytes: u64,
+        tried: &mut usize,
+    ) -> Option<NodeId> {
+        for _ in 0..self.nodes.len() {
+            *tried += 1;
+            let index = *tried % self.nodes.len();
+            if self.can_take(volume, beside, &self.nodes[index], bytes) {
+                let node = self.nodes[index].node;
+                self.nodes[index].replicas_left -= 1;
+                self.take(node, bytes);
+                return Some(node);
+            }
+        }
+        None
     }
 
     /// Chooses a node in a machine or zone without a copy, in place of this one.

@@ -7,8 +7,10 @@ use crate::{Replica, Segment, State, Volume};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 
-/// How many nodes are considered in all. The search for one place considers each of them.
-const CONSIDERED_MAX: usize = 1_000_000;
+/// The search for the best place tries every node. After so many tries, any place will do to show that there is room.
+const BEST_UNTIL: usize = 100_000;
+/// After so many, no more places are looked for.
+const TRIED_MAX: usize = 400_000;
 
 /// What would become of a lost copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,14 +31,13 @@ pub struct Rehearsal<'a> {
     situation: &'a Situation<'a>,
     gone: &'a BTreeSet<NodeId>,
     places: Places<'a>,
-    searches_left: usize,
+    tried: usize,
 }
 
 impl<'a> Rehearsal<'a> {
     /// The nodes that are `gone` must not be among the situation's candidates.
     pub fn new(state: &'a State, situation: &'a Situation<'a>, gone: &'a BTreeSet<NodeId>) -> Self {
-        let searches_left = CONSIDERED_MAX / situation.candidates.len().max(1);
-        Self { state, situation, gone, places: Places::new(state, situation), searches_left }
+        Self { state, situation, gone, places: Places::new(state, situation), tried: 0 }
     }
 
     /// Whether the loss would be taken for an [`Outage`].
@@ -71,14 +72,21 @@ impl<'a> Rehearsal<'a> {
     fn complete(&mut self, volume: &Volume, segment: &Segment, bytes: u64, fates: &mut Vec<(Fate, u64)>) {
         let staying = || intended(segment).filter(|copy| !self.gone.contains(&copy.node));
         let lacking = (volume.settings.replicas as usize).saturating_sub(staying().count());
-        let Some(left) = self.searches_left.checked_sub(lacking) else {
+        if self.tried >= TRIED_MAX {
             return fates.extend(std::iter::repeat_n((Fate::Unplanned, bytes), lacking));
-        };
-        self.searches_left = left;
+        }
         let mut beside = Beside::default();
         staying().for_each(|copy| beside.add(self.state, copy.node));
         for _ in 0..lacking {
-            let fate = match self.places.eventually(volume, &beside, bytes) {
+            let place = if self.tried < BEST_UNTIL {
+                self.tried += self.situation.candidates.len();
+                self.places.eventually(volume, &beside, bytes)
+            } else {
+                self.places.anywhere(volume, &beside, bytes, &mut self.tried)
+            };
+            // Telling why there is no place takes another search.
+            self.tried += if place.is_none() { self.situation.candidates.len() } else { 0 };
+            let fate = match place {
                 Some(node) => {
                     beside.add(self.state, node);
                     Fate::Rebuilt
