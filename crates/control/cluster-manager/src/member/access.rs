@@ -161,6 +161,8 @@ impl Caller {
         let is_own = match principal.role {
             _ if is_for_all => true,
             _ if let Request::Answer(answer) = request => answer.member == principal.to_string(),
+            // It only yields advice, and a role's name does not tell its machine.
+            _ if matches!(request, Request::ReportShutdown(_)) => true,
             Role::StorageNode => is_of_node(request, &principal.name, state),
             Role::Gateway if let Some(name) = machine_of(request) => {
                 return self.check_is_machine(name, state);

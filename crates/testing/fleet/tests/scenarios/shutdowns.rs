@@ -101,3 +101,12 @@ fn without_clients_nobody_waits() {
     let mut fleet = settled(Layout { attached: 0, ..THREE });
     (1..=3).for_each(|machine| assert_eq!(report(&mut fleet, machine, false), ""));
 }
+
+#[test]
+fn a_machine_without_a_manager_reports_with_the_identity_of_any_role() {
+    let mut fleet = identities::with_authorities(1);
+    for principal in ["gateway/gateway-1", "storage-node/node-1", "mover/mover-1"] {
+        let request = v1::ReportShutdownRequest { names: vec!["machine-1".to_owned()], has_disks: false };
+        fleet.call_as(&identities::known(principal), request).unwrap();
+    }
+}
