@@ -7,7 +7,8 @@ pub(crate) mod shared;
 
 use quoin_e2e::{Browser, Cluster, Dev};
 
-const SAFE: &str = "Your data is safe: any one machine can fail without affecting clients.";
+/// The rest of the sentence depends on the number of managers.
+const SAFE: &str = "Your data is safe: ";
 /// It changes the page's title if it is ever taken for markup.
 const MARKUP: &str = "<img src=x onerror=\"document.title='taken'\"><b>'&amp;";
 

@@ -2,7 +2,7 @@
 
 use quoin_e2e::machines::{Machine, Machines};
 
-const SENDMAIL: &str = "#!/bin/sh\ntest ! -e /root/broken && cat >>/root/mail\n";
+const SENDMAIL: &str = "#!/bin/sh\ntest ! -e /srv/broken && cat >>/srv/mail\n";
 
 fn close_port(machine: &Machine, port: u16) {
     let chain = format!("type filter hook input priority 0; iif != lo tcp dport {port} drop;");
@@ -11,7 +11,7 @@ fn close_port(machine: &Machine, port: u16) {
 
 /// Runs the unit on each machine in turn, and returns the subjects of the mails that each has sent.
 fn subjects(machines: &[Machine]) -> Vec<String> {
-    let script = ": >/root/mail; systemctl start quoin-alerts || true; sed -n 's/^Subject: //p' /root/mail";
+    let script = ": >/srv/mail; systemctl start quoin-alerts || true; sed -n 's/^Subject: //p' /srv/mail";
     machines.iter().map(|machine| machine.sh(script).ok().stdout).collect()
 }
 
@@ -32,11 +32,11 @@ fn one_machine_sends_each_alert_and_another_stands_in_for_it() {
     for machine in all {
         machine.write("/usr/sbin/sendmail", SENDMAIL);
         machine.write("/etc/quoin/alerts.toml", "delay = 0");
-        machine.sh("chmod +x /usr/sbin/sendmail; systemctl start quoin-alerts; test ! -e /root/mail").ok();
+        machine.sh("chmod +x /usr/sbin/sendmail; systemctl start quoin-alerts; test ! -e /srv/mail").ok();
     }
     let token = one.sh("quoin init --output json").ok().json()["token"].as_str().unwrap().to_owned();
     // From here on, the test decides when the unit runs.
-    one.sh("systemctl is-active quoin-alerts.timer && quoin alerts test && grep TEST /root/mail").ok();
+    one.sh("systemctl is-active quoin-alerts.timer && quoin alerts test && grep TEST /srv/mail").ok();
     for machine in all {
         machine.sh("systemctl mask --now quoin-alerts.timer").ok();
     }
@@ -55,7 +55,7 @@ fn one_machine_sends_each_alert_and_another_stands_in_for_it() {
     assert_only_one_sends(all, 0, "host-3");
     assert_eq!(subjects(all).concat(), "");
 
-    one.write("/root/broken", "");
+    one.write("/srv/broken", "");
     three.quoin(&["disk", "add", &three.disks()[0]]).ok();
     one.until("quoin status --check");
     assert_only_one_sends(all, 1, "Quoin OK");

@@ -52,6 +52,12 @@ pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String>
     if !view.state.awaits_new_disk(node) {
         return Some("not all cluster managers are upgraded".to_owned());
     }
+    // Of an absent node, only the operator knows whether its disk can still be read.
+    if node.health.is_online()
+        && let Some(volume) = needing_its_blocks(view, node)
+    {
+        return Some(format!("it may have blocks that the other copies of volume {} lack", volume.name));
+    }
     let is_good = |volume: &Volume, replica: &Replica| {
         // A machine in maintenance may stop at any moment.
         let other = &view.state.nodes()[&replica.node];
@@ -69,7 +75,18 @@ pub(crate) fn is_dispensable(view: &View<'_>, node: &Node) -> bool {
         segment.is_majority(is_left)
             || (view.state.volumes()[&id.volume].may_shrink() && segment.voters().any(is_left))
     };
-    view.state.last_resorts_on(node).next().is_none() && view.state.needed_on(node.id).all(has_others)
+    view.state.last_resorts_on(node).next().is_none()
+        && view.state.needed_on(node.id).all(has_others)
+        && needing_its_blocks(view, node).is_none()
+}
+
+/// D1: a volume whose other copies lack blocks that a node may have.
+fn needing_its_blocks<'a>(view: &View<'a>, node: &Node) -> Option<&'a Volume> {
+    view.state.needed_on(node.id).find_map(|(id, segment, copy)| {
+        let volume = &view.state.volumes()[&id.volume];
+        let others = segment.voters().filter(|other| other.node != node.id);
+        view.may_have_the_only_blocks(volume, others, std::iter::once(copy)).then_some(volume)
+    })
 }
 
 fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume: VolumeId) -> String {

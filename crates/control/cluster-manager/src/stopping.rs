@@ -137,15 +137,11 @@ impl<'a> Stopping<'a> {
 
     /// Whether a volume can clearly lose any machine. Most can, so their segments need not be examined.
     fn has_spare(&self, triage: &Triage<'_>, volume: &Volume) -> bool {
+        let is_unreliable =
+            |node: &NodeId| self.in_maintenance.contains(node) || self.unreached.contains(node);
         volume.settings.replicas >= 3
             && !volume.is_changing()
-            && !self
-                .view
-                .state
-                .outline(volume)
-                .nodes
-                .iter()
-                .any(|node| self.in_maintenance.contains(node) || self.unreached.contains(node))
+            && !self.view.state.outline(volume).nodes.iter().any(is_unreliable)
             && triage.is_well(volume)
     }
 

@@ -7,7 +7,7 @@ use quoin_cluster::commands::RegisterNode;
 use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::NodeWatch;
 use quoin_types::limits::COPY_SIZES_MAX;
-use quoin_types::{Moment, NodeId};
+use quoin_types::{Epoch, Moment, NodeId, VolumeId};
 use std::collections::BTreeMap;
 
 /// The model of a storage node.
@@ -26,6 +26,10 @@ pub struct Node {
     pub defect: Option<Defect>,
     /// How many damaged extents it reports, by the id of the volume.
     pub damaged: BTreeMap<u64, u64>,
+    /// The blocks that its copies lack.
+    pub lacking: Vec<v1::LackingBlocks>,
+    /// The volumes whose copies it doubts, until they are attached after this epoch.
+    doubted: BTreeMap<VolumeId, Epoch>,
     /// The errors of its disk.
     pub errors: v1::DiskErrors,
     /// Whether it serves snapshots, which older versions do not.
@@ -85,6 +89,8 @@ impl Node {
             refused: None,
             defect: None,
             damaged: BTreeMap::new(),
+            lacking: Vec::new(),
+            doubted: BTreeMap::new(),
             errors: v1::DiskErrors::default(),
             knows_readers: true,
             knows_encryption: true,
@@ -182,6 +188,7 @@ impl Node {
             let (disk_stuck_ms, reads_fail_ms) = (ms_with(Defect::DiskHangs), ms_with(Defect::ReadsFail));
             let (used_bytes, copy_sizes) = {
                 let state = managers.leader().state();
+                self.doubted.retain(|id, epoch| state.living(*id).is_ok_and(|volume| volume.epoch == *epoch));
                 (sizes.used(&state, id), sizes.some(&state, id, now).take(COPY_SIZES_MAX).collect())
             };
             self.heartbeats += 1;
@@ -202,6 +209,8 @@ impl Node {
                 damaged_extents: self.damaged.values().sum(),
                 disk_errors: Some(self.errors),
                 damaged_volumes: self.damaged.clone(),
+                lacking: self.lacking.clone(),
+                unchecked: self.doubted.keys().map(|id| id.0).collect(),
                 capacity_bytes: self.who.capacity_bytes,
                 machine: self.who.machine.clone(),
                 host: self.host.clone(),
@@ -272,6 +281,12 @@ impl Node {
             ..Default::default()
         };
         self.pending.push(managers.request(Request::RegisterNode(request)));
+    }
+
+    /// Doubts all its copies, as after a power cut while they were in use.
+    pub fn doubt_copies(&mut self, state: &quoin_cluster::State) {
+        let volumes = self.id().into_iter().flat_map(|node| state.volumes_on(node));
+        self.doubted = volumes.map(|(id, _)| (id, state.volumes()[&id].epoch)).collect();
     }
 
     fn carry_out(&mut self, managers: &mut Managers, id: NodeId, news: v1::ReplicaAssignments) {

@@ -9,7 +9,7 @@ use quoin_cluster::commands::SetNodeMode;
 use quoin_cluster::{Command, Mode};
 use quoin_cluster_manager::member::Request;
 use quoin_cluster_manager::{forecast, lists};
-use quoin_disk::OsDir;
+use quoin_disk::{MemDir, OsDir};
 use quoin_fleet::{Fleet, Layout, Meter};
 use quoin_os::clock;
 use quoin_types::{GatewayId, NodeId};
@@ -46,7 +46,11 @@ fn main() -> ExitCode {
     };
     match env::args_os().nth(2) {
         Some(path) => layout.write(&*directory(path.as_ref())),
-        None => measure(layout),
+        None => {
+            let nodes = (nodes / 10).max(12);
+            check_idle_volumes(Layout { nodes, gateways: nodes, attached: 0, segments: 1, ..layout });
+            measure(layout);
+        }
     }
     ExitCode::SUCCESS
 }
@@ -89,6 +93,22 @@ fn measure(layout: Layout) {
     lose_a_node(&mut fleet);
     grow(&mut fleet);
     lose_a_zone(&mut fleet);
+}
+
+/// The worst case: no copy was released before all machines lost power.
+fn check_idle_volumes(layout: Layout) {
+    println!("\n{} storage nodes and gateways, {} small detached volumes", layout.nodes, layout.volumes);
+    let directory = MemDir::new();
+    layout.write(&directory);
+    let mut fleet = Fleet::open(layout, Box::new(directory));
+    until_healthy(&mut fleet);
+    phase(&mut fleet, "at rest", |fleet| fleet.run(10 * SECOND));
+    let begun = fleet.managers.now();
+    fleet.nodes.iter_mut().for_each(|node| node.doubt_copies(&fleet.managers.leader().state()));
+    phase(&mut fleet, "all copies are being checked", |fleet| fleet.run(10 * SECOND));
+    fleet.until(HOUR, |fleet| fleet.state().volumes().values().all(|volume| volume.epoch.0 > 0));
+    until_healthy(&mut fleet);
+    row("  all of it", &format!("{:.0?} of virtual time", fleet.managers.now().since(begun)));
 }
 
 fn until_healthy(fleet: &mut Fleet) {

@@ -138,3 +138,22 @@ fn damage_in_all_copies_does_not_hold_up_maintenance() {
     fleet.run(2 * SECOND);
     announce(&mut fleet, 1).unwrap();
 }
+
+#[test]
+fn copies_at_rest_that_their_node_doubts_count_only_after_a_check() {
+    let mut fleet = start(Layout { volumes: 20, attached: 0, ..THREE });
+    fleet.gateways[0].stop(&mut fleet.managers);
+    fleet.nodes[1].doubt_copies(&fleet.managers.leader().state());
+    fleet.run(5 * SECOND);
+    assert!(!is_healthy(&fleet));
+    assert_eq!(fleet.status(true).verdict.unwrap().condition(), v1::Condition::Unknown);
+    assert_refused(&mut fleet, 1, "no gateway has confirmed that node-2 is in sync");
+    fleet.gateways[0].start();
+    let newest = |fleet: &Fleet| fleet.state().volumes().values().map(|volume| volume.epoch.0).max().unwrap();
+    fleet.until(MINUTE, |fleet| newest(fleet) > 0);
+    let first = newest(&fleet);
+    fleet.until(MINUTE, is_at_rest);
+    let epochs: Vec<u64> = fleet.state().volumes().values().map(|volume| volume.epoch.0).collect();
+    assert_eq!(epochs, [first; 20], "each gets one steward");
+    announce(&mut fleet, 1).unwrap();
+}

@@ -84,3 +84,27 @@ fn a_volume_that_is_deleted_before_it_is_refilled_leaves_nothing_behind() {
     fleet.ask(&Request::DeleteVolume(asked)).unwrap();
     fleet.until(MINUTE, |fleet| fleet.state().volumes().len() == 3);
 }
+
+#[test]
+fn a_disk_is_not_to_be_replaced_while_it_may_have_blocks_that_the_others_lack() {
+    let mut fleet = start(THREE);
+    let is_advised = |fleet: &Fleet| {
+        fleet.status(true).findings.iter().any(|it| it.command == "quoin disk replace node-1")
+    };
+    fleet.nodes[0].defect = Some(quoin_fleet::Defect::DiskHangs);
+    fleet.until(MINUTE, is_advised);
+    for copy in segments(&fleet)[0].voters().filter(|copy| copy.node != NodeId(1)) {
+        let lacking = v1::LackingBlocks { replica: copy.id.0, blocks: 1, live: true, ..Default::default() };
+        fleet.nodes[copy.node.0 as usize - 1].lacking.push(lacking);
+    }
+    set_mode(&mut fleet, 1, Draining);
+    fleet.run(5 * SECOND);
+    assert!(!is_advised(&fleet));
+    assert!(
+        drain_of(&fleet, 0).not_refillable.contains("blocks that the other copies of volume volume-1 lack")
+    );
+
+    fleet.nodes[0].kill();
+    fleet.run(5 * SECOND);
+    assert!(drain_of(&fleet, 0).refillable(), "the operator knows whether the disk is gone");
+}

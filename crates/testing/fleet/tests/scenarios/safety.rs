@@ -145,7 +145,7 @@ fn a_volume_that_may_continue_with_one_copy_is_only_safe_with_three_managers() {
     assert_eq!(summaries(&mut fleet, Vec::new()), [(Condition::Unprotected, 2)]);
     fleet.until(MINUTE, is_healthy);
     assert!(
-        verdict(&fleet).1.ends_with("only if there are three cluster managers."),
+        verdict(&fleet).1.ends_with("only if there are three cluster managers on different machines."),
         "{:?}",
         verdict(&fleet)
     );
