@@ -338,10 +338,6 @@ impl Setup {
             // Half of the runs would have none.
             setup.faults.extend([Kind::LoseAllManagers; 4]);
         }
-        if setup.tests_promises && !setup.fills {
-            // The smallest disks always count as full.
-            setup.capacity_bytes = setup.capacity_bytes.max(64 << 20);
-        }
         if setup.has_standbys {
             // Their rounds are seconds apart.
             setup.request_gap *= 2;
@@ -360,11 +356,15 @@ impl Setup {
         let is_about_status = matches!(setup.episode, Some(Episode::IdleVolume | Episode::LastingFault));
         let setup = if is_about_status { setup.with_servers(more) } else { setup };
         let setup = if scenario.has_keys { setup.encrypted(random) } else { setup };
-        let setup = if setup.refills {
+        let mut setup = if setup.refills {
             Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
         } else {
             setup
         };
+        if setup.tests_promises && !setup.fills {
+            // Smaller disks soon count as full, and the status would never promise anything.
+            setup.capacity_bytes = setup.capacity_bytes.max(256 << 20);
+        }
         scenario.file.setup.apply(setup, random)
     }
 

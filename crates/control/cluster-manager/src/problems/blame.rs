@@ -15,6 +15,8 @@ pub(crate) struct Blame {
     pub(crate) lost: Vec<Process>,
     /// Those on which copies are catching up.
     pub(crate) behind: Vec<Process>,
+    /// Those that report but do not work. Their copies may look well for moments.
+    faulty: Vec<Process>,
     /// Its gateway, if that is absent.
     pub(crate) gateway: Option<Process>,
 }
@@ -34,13 +36,26 @@ impl Blame {
             nodes.into_iter().map(NodeId).map(Process::Node).collect()
         };
         let mut lost = nodes_with(&[ReplicaHealth::Missing, ReplicaHealth::Failed]);
+        let mut faulty = nodes_with(&[
+            ReplicaHealth::Missing,
+            ReplicaHealth::CatchingUp,
+            ReplicaHealth::Unknown,
+            ReplicaHealth::InSync,
+        ]);
+        faulty.retain(|process| matches!(process, Process::Node(id) if view.fault_of(&view.state.nodes()[id]).is_some()));
+        lost.extend_from_slice(&faulty);
         if volume.attachment.is_none() {
             lost.extend(cut_off_nodes(view, volume).into_iter().map(Process::Node));
         }
         if lost.is_empty() {
             lost.extend(expected_nodes(view, volume).into_iter().map(Process::Node));
         }
-        Self { lost, behind: nodes_with(&[ReplicaHealth::CatchingUp]), gateway: absent_gateway(view, volume) }
+        Self {
+            lost,
+            faulty,
+            behind: nodes_with(&[ReplicaHealth::CatchingUp]),
+            gateway: absent_gateway(view, volume),
+        }
     }
 
     pub(crate) fn all(&self) -> Vec<Process> {
@@ -49,7 +64,13 @@ impl Blame {
 
     /// Why the volume is not available. If it has its majority, a missing copy is not the reason.
     pub(crate) fn for_stall(&self, lacks_majority: bool) -> Vec<Process> {
-        self.lost.iter().filter(|_| lacks_majority).chain(&self.gateway).cloned().collect()
+        self.lost
+            .iter()
+            .filter(|_| lacks_majority)
+            .chain(&self.faulty)
+            .chain(&self.gateway)
+            .cloned()
+            .collect()
     }
 }
 

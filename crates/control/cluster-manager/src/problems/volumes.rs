@@ -81,9 +81,7 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Find
         on_one_machine(view, volume, message).map(own),
         too_few(view, volume).map(|problem| own(problem).because_of(&blame.lost)),
         unavailable(message).map(|problem| own(problem).because_of(&blame.for_stall(lacks_majority))),
-        hanging(view, volume).map(|problem| {
-            own(problem).because_of(&[blame.all(), blame::failed_nodes(view, volume)].concat())
-        }),
+        hanging(view, volume).map(|problem| own(problem).because_of(&blame.all())),
         losses::salvaged(volume).or_else(|| lossy(volume)).map(own),
         fencing(view, volume).map(own),
         sources::find(view, volume, message).map(|problem| own(problem).because_of(&of_sources)),

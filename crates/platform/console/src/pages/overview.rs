@@ -64,14 +64,18 @@ fn figures(status: &ClusterStatus) -> Part {
     let volumes = Cell::known(verdict.map(|verdict| verdict.volumes))
         .note(unprotected.unwrap_or_default())
         .to("volumes");
-    let nodes = status.nodes.iter().filter(|node| node.health() == NodeHealth::Online).count();
+    let online = || status.nodes.iter().filter(|node| node.health() == NodeHealth::Online);
+    let well = online().filter(|node| node.detail.is_empty() && !states::has_failing_disk(node)).count();
+    let of_nodes = if well == online().count() { "online" } else { "without problems" };
+    // Machines also list a gateway that was stopped while it had clients.
+    let expected: usize = status.machines.iter().map(|machine| machine.gateways.len()).sum();
     let running = || status.gateways.iter().filter(|gateway| !gateway.stopped);
     let gateways = running().filter(|gateway| states::gateway_state(gateway).0 == Mood::Good).count();
     let members = || status.managers.iter().filter(|manager| manager.role() != ManagerRole::Waiting);
     Part::Figures(vec![
         ("Volumes", volumes),
-        ("Storage nodes", share(nodes, status.nodes.len(), "online")),
-        ("Gateways", share(gateways, running().count(), "online")),
+        ("Storage nodes", share(well, status.nodes.len(), of_nodes)),
+        ("Gateways", share(gateways, running().count().max(expected), "online")),
         (
             "Managers",
             share(members().filter(|manager| manager.reachable).count(), members().count(), "reachable"),

@@ -498,6 +498,13 @@ fn three_machines() -> Group {
             capacity_bytes: 1 << 40,
             ..Default::default()
         }));
+        group.reply(Request::NodeHeartbeat(v1::NodeHeartbeatRequest {
+            node: n.into(),
+            disk: vec![n; 16],
+            start_count: 1,
+            capacity_bytes: 1 << 40,
+            ..Default::default()
+        }));
     }
     group
 }

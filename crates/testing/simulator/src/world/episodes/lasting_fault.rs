@@ -7,6 +7,7 @@ use crate::run::step;
 use crate::world::promises::{BEAT, FOR_EVER, UNNOTICED_MAX};
 use crate::world::{Defect, Machine, Process, World};
 use quoin_api::v1;
+use quoin_cluster::Segment;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lasting {
@@ -136,7 +137,11 @@ impl World {
         let status = self.status()?;
         let names_it =
             |cause: &v1::Cause| cause.text.contains(culprit) && (!is_between || cause.key == "network");
-        if status.healthy || !status.causes.first().is_some_and(names_it) {
+        // A spare node may have taken over by now.
+        let is_replaced = self.nodes.iter().filter(|process| process.defect.is_some()).any(|process| {
+            self.managers.segments().flat_map(Segment::voters).all(|copy| copy.node != process.id())
+        });
+        if (status.healthy && !is_replaced) || !status.causes.first().is_some_and(names_it) {
             return Err(format!("the status does not name it first: {:?}", status.causes));
         }
         if fault != Lasting::OnlyOldCopy {
