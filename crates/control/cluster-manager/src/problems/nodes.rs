@@ -115,7 +115,7 @@ fn closed(node: &v1::Node, is_paused: bool) -> Option<Remark> {
 
 /// Like [`outlook`], for a node whose disk may be lost. H5: a new disk is offered only if the old one is a likely cause,
 /// and all volumes can do without it.
-pub(super) fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
+fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
     let planned = view.duties.repair.outlook(node.id);
     let (rank, remark) = outlook(&node.name, planned);
     if planned != Some(Outlook::NoRoom)

@@ -1,6 +1,6 @@
 //! Copies that are unusable although their storage nodes report.
 
-use super::nodes::{outlook, outlook_of_lost_disk};
+use super::nodes::outlook;
 use super::{Finding, Rank, Subject, in_words};
 use crate::duties::Trouble;
 use crate::remark::Remark;
@@ -48,7 +48,7 @@ fn troubled(view: &View<'_>, node: &Node, count: usize, trouble: &Trouble) -> Re
     let (volume, time) = (volume(view, trouble.segment.volume), in_words(trouble.idle));
     let left = trouble.limit.saturating_sub(trouble.idle);
     let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
-        (true, true) => ("copy", outlook_of_lost_disk(view, node).1),
+        (true, true) => ("copy", outlook(&node.name, view.duties.repair.outlook(node.id)).1),
         (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left)).into()),
         (false, _) => ("new copy", format!("; it will be cancelled in {}", in_words(left)).into()),
     };

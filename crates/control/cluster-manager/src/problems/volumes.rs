@@ -221,7 +221,7 @@ fn too_few(view: &View<'_>, volume: &Volume) -> Option<Problem> {
     } else if let Some(node) = blame::expected_nodes(view, volume).first() {
         format!("a new copy is made when {} is back, or another machine can take it", view.node_name(*node))
             .into()
-    } else if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
+    } else if volume.shrunk_segments().next().is_some() {
         "a new copy is made as soon as a machine can take it".into()
     } else {
         Remark::suggest("", &format!("quoin volume set-copies {name} {wanted}"), " adds the missing ones")

@@ -41,6 +41,7 @@ impl World {
     fn run_command(&mut self, command: &str) -> Result<bool, String> {
         let words: Vec<&str> = command.split(' ').skip(1).collect();
         let request = match words[..] {
+            ["disk", "replace", _] if self.has_sound_disks => return Err("only the network has had a fault".into()),
             ["disk", "replace", name] => return self.replace_disk(name).map(|()| true),
             ["node", "remove", name] => return self.remove_node(name).map(|()| true),
             ["node", "drain", name] => set_mode(name, NodeMode::Draining),

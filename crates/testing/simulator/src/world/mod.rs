@@ -200,6 +200,8 @@ pub(crate) struct World {
     clones: Clones,
     inquiry: Inquiry,
     lost_disks: LostDisks,
+    /// Whether nothing has happened for which the status might blame a disk.
+    has_sound_disks: bool,
     pub(crate) plan: Option<ActivePlan>,
     plan_number: u64,
     rotation: Option<Rotation>,
@@ -253,6 +255,7 @@ impl World {
             inquiry: Inquiry::default(),
             is_between_rounds: false,
             lost_disks: LostDisks::default(),
+            has_sound_disks: false,
             plan: None,
             plan_number: 0,
             rotation: None,

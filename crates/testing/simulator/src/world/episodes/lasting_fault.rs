@@ -66,6 +66,7 @@ impl World {
         step(self, UNNOTICED_MAX)?;
         self.outlast(fault, &culprit).map_err(|why| format!("after the fault {fault:?}, {why}"))?;
 
+        self.has_sound_disks = false;
         self.wake_volumes();
         self.read_all(subject)?;
         self.setup.client_timeout = timeout;
@@ -144,6 +145,7 @@ impl World {
         if (status.healthy && !is_replaced) || !status.causes.first().is_some_and(names_it) {
             return Err(format!("the status does not name it first: {:?}", status.causes));
         }
+        self.has_sound_disks = is_between || fault == Lasting::Defect(Defect::DataPortClosed);
         if fault != Lasting::OnlyOldCopy {
             self.test_promise()?;
         }
@@ -152,10 +154,6 @@ impl World {
         for _ in 0..self.setup.replace_after.as_secs() {
             step(self, SECOND)?;
             let status = self.status()?;
-            let is_network = is_between || fault == Lasting::Defect(Defect::DataPortClosed);
-            if is_network && status.findings.iter().any(|finding| finding.command.starts_with("quoin disk")) {
-                return Err(format!("a sound disk is to be replaced: {:?}", status.problems));
-            }
             self.follow_advice(&status)?;
         }
         if fault == Lasting::LostNode {
