@@ -177,9 +177,11 @@ impl Segment {
         self.learners().next().map(|learner| learner.reason).filter(|reason| reason.is_automatic())
     }
 
-    /// How many of the wanted copies it has. One that makes up for a lost copy only counts once it is filled.
+    /// How many of the wanted copies it has. One that makes up for a lost copy only counts once it is filled. No new one
+    /// counts while the former voters have none to spare, because their majority is needed until the change is done (C1).
     pub fn copies(&self) -> usize {
-        if self.automatic_change().is_some() { self.fewest_voters() } else { self.next_voters().count() }
+        let fewest = self.fewest_voters();
+        if fewest < 3 || self.automatic_change().is_some() { fewest } else { self.next_voters().count() }
     }
 
     /// Whether every voter exists on its disk.

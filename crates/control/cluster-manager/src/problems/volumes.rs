@@ -209,7 +209,10 @@ fn too_few(view: &View<'_>, volume: &Volume) -> Option<Problem> {
     let there: BTreeSet<NodeId> = there.iter().map(|copy| copy.node).collect();
     let away = away.iter().filter(|copy| copy.reason == quoin_cluster::Reason::Outdated);
     let away: BTreeSet<NodeId> = away.map(|copy| copy.node).collect();
-    let outlook: Remark = if volume.segments.iter().any(|segment| segment.automatic_change().is_some()) {
+    let gets_copy = |segment: &quoin_cluster::Segment| {
+        segment.automatic_change().is_some() || segment.copies() < segment.next_voters().count()
+    };
+    let outlook: Remark = if volume.segments.iter().any(gets_copy) {
         "a new copy is being filled".into()
     } else if !there.is_empty() {
         format!("the outdated copy on {} has to catch up", names(view, &there)).into()

@@ -56,6 +56,25 @@ fn the_third_copy_waits_for_the_absent_machine_instead_of_sharing_one() {
 }
 
 #[test]
+fn the_cluster_is_not_healthy_until_the_third_copy_can_replace_either_of_the_others() {
+    for is_repair in [true, false] {
+        let mut fleet = start(THREE);
+        if is_repair {
+            switch_off(&mut fleet, 3);
+            create(&mut fleet, "db", 3, None).unwrap();
+            fleet.bring_back(3, Outage::Dead);
+        } else {
+            create(&mut fleet, "db", 2, None).unwrap();
+            fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
+            fleet.run(10 * SECOND);
+            fleet.call(v1::SetReplicasRequest { volume: "db".into(), replicas: 3 }).unwrap();
+        }
+        fleet.until(MINUTE, |fleet| fleet.status(true).healthy);
+        assert_eq!(named(&fleet, "db").fewest_voters(), 3, "repair: {is_repair}");
+    }
+}
+
+#[test]
 fn a_node_that_is_back_is_awaited_exactly_until_the_next_one_may_stop() {
     for (nodes, min_replicas, is_made_before) in [(3, 0, false), (2, 1, false), (2, 1, true)] {
         let mut fleet = start(Layout { nodes, ..THREE });
