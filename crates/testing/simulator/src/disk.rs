@@ -129,6 +129,12 @@ impl SimDisk {
         self.with_dir(self.dir.crash(seed))
     }
 
+    /// A new file that a loss of power has taken has no blocks any more.
+    pub(crate) fn free_lost_files(&self) {
+        let names = self.dir.list().expect("memory does not fail");
+        self.with(|switches| switches.filesystem.keep_only(&names));
+    }
+
     /// An empty disk that replaces this one.
     #[must_use]
     pub(crate) fn wiped(&self) -> Self {
@@ -450,5 +456,22 @@ impl File for SimFile {
 
     fn drop_cached(&self, offset: u64, length: u64) -> io::Result<()> {
         self.inner.drop_cached(offset, length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_a_loss_of_power_has_taken_can_be_made_again_on_a_full_filesystem() {
+        let create = |disk: &SimDisk| disk.open("new", OpenMode::OpenOrCreate)?.allocate(0, 4096);
+        let disk = SimDisk::new(Random::new(0), 0, Some(4096), None);
+        create(&disk).unwrap();
+        let disk =
+            (0..100).map(|seed| disk.power_loss(seed)).find(|disk| disk.list().unwrap().is_empty()).unwrap();
+        assert!(create(&disk).is_err());
+        disk.free_lost_files();
+        create(&disk).unwrap();
     }
 }

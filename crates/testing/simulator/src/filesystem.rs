@@ -27,6 +27,12 @@ impl Filesystem {
         self.used = 0;
     }
 
+    /// Frees the blocks of all files but these.
+    pub(crate) fn keep_only(&mut self, names: &[String]) {
+        self.files.retain(|name, _| names.contains(name));
+        self.used = self.files.values().flatten().map(|word| u64::from(word.count_ones())).sum();
+    }
+
     /// Other users take all free blocks, or free all that they took.
     pub(crate) fn set_filling(&mut self, is_filling: bool) {
         self.is_filling = is_filling;

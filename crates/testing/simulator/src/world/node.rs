@@ -437,6 +437,7 @@ impl World {
         process.paused_until = 0;
         process.hung_until = 0;
         process.disk = process.disk.power_loss(seed);
+        process.disk.free_lost_files();
         process.disk.process_ended();
         if seed.is_multiple_of(4) {
             process.remounts += 1;
