@@ -93,3 +93,17 @@ fn a_bad_sector_is_not_taken_for_a_disk_that_cannot_be_read() {
     (0..16).for_each(|block| dir.add_bad_sector("data", first + block * BLOCK as u64).unwrap());
     assert_eq!(scrub(), (1, true));
 }
+
+#[test]
+fn data_in_memory_does_not_show_that_the_disk_can_be_read() {
+    let (dir, mut engine) = disk(8);
+    write(&mut engine, ONE, 1, 0, &[1, 2, 3]).unwrap();
+    checkpoint_into_maps(&mut engine);
+    let first = find(&dir, 1);
+    write(&mut engine, ONE, 2, 0, &[4, 5, 6]).unwrap();
+    sync(&mut engine);
+    (0..16).for_each(|block| dir.add_bad_sector("data", first + block * BLOCK as u64).unwrap());
+    let job = engine.start_scrub_of(ONE, View::Live, 0..1).unwrap();
+    let report = engine.finish_scrub(job);
+    assert_eq!((report.damaged.len(), report.is_mostly_unreadable), (0, true));
+}
