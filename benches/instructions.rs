@@ -19,7 +19,7 @@ const LOG: Clients = Clients { action: Action::Commit, bytes: 8192, order: Order
 /// Each has the requests of a round, and the bound for the instructions of one.
 const WORKLOADS: [(&str, Clients, u64, Option<f64>); 4] = [
     ("cached reads of 4 KiB", READS, 4096, Some(37_500.0)),
-    ("commits of 8 KiB", LOG, 512, Some(324_000.0)),
+    ("commits of 8 KiB", LOG, 512, Some(235_000.0)),
     ("writes of 4 KiB", Clients { action: Action::Write, ..READS }, 4096, Some(70_000.0)),
     ("commits of 4 KiB", Clients { action: Action::Commit, ..READS }, 4096, None),
 ];
