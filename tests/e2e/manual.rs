@@ -39,8 +39,7 @@ impl Reader {
 
     #[track_caller]
     fn example(page: &str, text: &str) -> String {
-        example(&format!("docs/operations/{page}.md"), text)
-            .replace("--repository offsite", "--repository local")
+        example(&format!("docs/{page}.md"), text).replace("--repository offsite", "--repository local")
     }
 
     #[track_caller]
@@ -82,28 +81,30 @@ fn the_examples_in_the_help_work_and_a_wait_ends_when_its_time_is_up() {
 #[test]
 fn the_pages_on_daily_work_and_snapshots_can_be_followed() {
     let reader = Reader::start();
-    assert!(reader.follow("running", "quoin status").contains("vol1"));
-    assert!(reader.follow("managers", "manager list").contains(&reader.dev.managers()));
-    reader.follow("security", "join.token");
-    assert!(reader.follow("security", "quoin login").contains("logged in as admin/alice"));
-    reader.follow("placement", "node label");
+    assert!(reader.follow("cluster/running", "quoin status").contains("vol1"));
+    assert!(reader.follow("cluster/managers", "manager list").contains(&reader.dev.managers()));
+    reader.follow("setup/security", "join.token");
+    assert!(reader.follow("setup/security", "quoin login").contains("logged in as admin/alice"));
+    reader.follow("cluster/placement", "node label");
     assert_eq!(reader.dev.json(&["volume", "show", "fast"])["on"]["ssd"], "true");
 
     reader.run("quoin volume create db --size 16MiB");
-    reader.follow("volumes", "volume limit");
+    reader.follow("volumes/volumes", "volume limit");
     reader.write("db", 1);
     reader.run("quoin snapshot create db monday; quoin snapshot create db tuesday");
     reader.write("db", 2);
-    reader.follow("performance", "support-bundle");
-    reader.follow("snapshots", "volume flatten");
-    assert!(reader.follow("snapshots", "--keep-snapshots").contains("db~"));
+    reader.follow("failures/slow-volumes", "support-bundle");
+    reader.follow("volumes/snapshots", "volume flatten");
+    assert!(reader.follow("volumes/snapshots", "--keep-snapshots").contains("db~"));
     assert_eq!([reader.read("test"), reader.read("test2")], [1, 2]);
 
     reader.run("quoin volume create db --size 16MiB");
     reader.write("db", 3);
-    assert!(reader.follow("snapshots", "snapshot create db monday").contains("rolled back db to monday"));
+    assert!(
+        reader.follow("volumes/snapshots", "snapshot create db monday").contains("rolled back db to monday")
+    );
     assert_eq!([reader.read("db"), reader.read("trial")], [3, 3]);
-    reader.follow("snapshots", "policy set");
+    reader.follow("volumes/snapshots", "policy set");
     assert_eq!(reader.dev.json(&["policy", "show", "hourly"])["volumes"][0]["name"], "db");
 }
 
@@ -112,23 +113,24 @@ fn the_pages_on_backups_can_be_followed() {
     let reader = Reader::start();
     reader.run("quoin volume create db --size 16MiB; cp quoin-dev/config/mover-1.toml mover.toml");
     reader.write("db", 1);
-    assert!(reader.follow("backups", "backup create db monday").contains("has passed its drill"));
+    assert!(reader.follow("backups/backups", "backup create db monday").contains("has passed its drill"));
     reader.run("quoin snapshot create db tuesday");
     reader.write("db", 2);
-    reader.follow("backups", "db@tuesday");
-    reader.follow("drills", "backup check");
+    reader.follow("backups/backups", "db@tuesday");
+    reader.follow("backups/testing-backups", "backup check");
     // The server would never end.
-    reader.run(&Reader::example("restore", "backup export").replace("quoin backup serve", "#"));
+    reader.run(&Reader::example("backups/restore", "backup export").replace("quoin backup serve", "#"));
     assert_eq!(fs::read(reader.dev.beside("db.raw")).unwrap()[0], 2);
 
-    reader.follow("restore", "--in-place");
-    reader.follow("backups", "backup delete db@monday");
+    reader.follow("backups/restore", "--in-place");
+    reader.follow("backups/backups", "backup delete db@monday");
     assert_eq!([reader.read("copy"), reader.read("db2"), reader.read("db")], [1, 2, 1]);
 
     // The second example replaces the policy of the first, and must not make it keep or check less.
-    reader.follow("backups", "policy set");
+    reader.follow("backups/backups", "policy set");
     let before = reader.dev.json(&["policy", "show", "nightly"]);
-    reader.run(&Reader::example("drills", "--drill-every").replace("quoin backup drill", "#"));
+    reader
+        .run(&Reader::example("backups/testing-backups", "--drill-every").replace("quoin backup drill", "#"));
     let after = reader.dev.json(&["policy", "show", "nightly"]);
     assert_eq!(after["drill_every_seconds"], 7 * 24 * 3600);
     assert_eq!([&after["keep"], &after["check"]], [&before["keep"], &before["check"]]);
@@ -141,7 +143,7 @@ fn volumes_are_managed_on_a_machine_that_has_only_the_file_of_a_role() {
     fs::create_dir_all(dir.join("etc/quoin")).unwrap();
     fs::write(dir.join("etc/quoin/storage-node-sdb.toml"), format!("managers = '{}'", dev.managers()))
         .unwrap();
-    let script = example("docs/operations/volumes.md", "volume create db");
+    let script = example("docs/volumes/volumes.md", "volume create db");
     shell(&dir, &format!("{ANSWERS}\n{script}"), PATIENCE).ok();
     let events = dev.json(&["events"]).to_string();
     assert!(events.contains("volume_grown") && events.contains("volume_deleted"), "{events}");
@@ -166,7 +168,7 @@ fn the_managers_are_rebuilt_by_a_user_who_cannot_create_their_directory() {
         let script = script.replace(" /var/", " var/").replace(" /tmp/", " ./");
         shell(&dir, &format!("{USERS}\n{script}"), PATIENCE).ok()
     };
-    let step = |text| example("docs/operations/managers.md", text);
+    let step = |text| example("docs/cluster/managers.md", text);
     for node in 1..=3 {
         let disk = dev.dir().join(format!("data/storage-node-{node}"));
         std::os::unix::fs::symlink(disk, dir.join(format!("var/lib/quoin/sd{node}"))).unwrap();
@@ -184,7 +186,7 @@ fn the_managers_are_rebuilt_by_a_user_who_cannot_create_their_directory() {
 
 #[test]
 fn a_gateway_and_its_clients_use_the_certificates_that_the_manual_makes() {
-    let page = |text| example("docs/operations/tls.md", text);
+    let page = |text| example("docs/clients/tls.md", text);
     let mut roles = Roles::start();
     let dir = roles.beside("pki");
     fs::create_dir(&dir).unwrap();

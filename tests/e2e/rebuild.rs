@@ -1,4 +1,4 @@
-//! The drill of docs/operations/managers.md for the loss of all cluster managers.
+//! The drill of docs/cluster/managers.md for the loss of all cluster managers.
 
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;

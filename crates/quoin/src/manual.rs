@@ -24,12 +24,13 @@ fn read(path: &str) -> String {
 
 /// The name and the text of each page.
 fn pages() -> Vec<(String, String)> {
-    let listed =
-        ["docs", "docs/operations", "docs/reference", "docs/internals"].into_iter().flat_map(|dir| {
-            let entries = fs::read_dir(in_repository(dir)).unwrap();
-            entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().display()))
-        });
-    let names = listed.chain(["README.md", "SECURITY.md", "deploy/README.md"].map(str::to_owned));
+    let list = |dir: String| {
+        let entries = fs::read_dir(in_repository(&dir)).unwrap();
+        entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().display()))
+    };
+    let in_folders = list("docs".to_owned()).filter(|name| in_repository(name).is_dir()).flat_map(list);
+    let others = ["README.md", "SECURITY.md", "deploy/README.md"].map(str::to_owned);
+    let names = list("docs".to_owned()).chain(in_folders).chain(others);
     names.filter(|name| name.ends_with(".md")).map(|name| (name.clone(), read(&name))).collect()
 }
 
@@ -79,6 +80,25 @@ fn for_quoin(words: &[String]) -> Option<&[String]> {
     let start = words.iter().position(|word| !word.starts_with("QUOIN_") && !word.starts_with('$'))?;
     let program = words[start].rsplit('/').next()?;
     matches!(program, "quoin" | "kubectl-quoin").then_some(&words[start..])
+}
+
+#[test]
+fn the_pages_that_released_versions_name_exist() {
+    let list = read("tests/data/released/pages.txt");
+    let pages = list.lines().filter(|line| !line.starts_with('#'));
+    assert_eq!(Vec::from_iter(pages.filter(|page| !in_repository(page).is_file())), [""; 0]);
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let index = read("docs/README.md");
+    let is_missing = |name: &str| {
+        // That folder only says where pages have moved.
+        name != "README.md" && !name.starts_with("operations/") && !index.contains(&format!("]({name})"))
+    };
+    let mut names = Vec::from_iter(pages().into_iter().map(|(name, _)| name));
+    names.retain(|name| name.strip_prefix("docs/").is_some_and(is_missing));
+    assert_eq!(names, [""; 0]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-# Talos enforces the pod security level `baseline`, so label the namespace first (docs/operations/kubernetes.md).
+# Talos enforces the pod security level `baseline`, so label the namespace first (docs/kubernetes/chart.md).
 # Kubelet runs in a container and has to see the data directory. Add this to the configuration of every machine:
 #
 #   machine:

@@ -1,4 +1,4 @@
-# docs/operations/kubernetes.md explains how to install and run Quoin.
+# docs/kubernetes/chart.md explains how to install and run Quoin.
 #
 # `auto` is decided at the first install, from the nodes that exist then, and kept in the ConfigMap quoin-layout.
 # Tools that render the chart without asking the cluster (`helm template`, Argo CD) get the layout for three workers.
@@ -84,7 +84,7 @@ storage:
   resources:
     requests: {cpu: 100m, memory: 512Mi}
 
-# docs/operations/sizing.md says how much memory each role can need.
+# docs/setup/sizing.md says how much memory each role can need.
 # Do not limit the memory of the gateway or of attach: the kernel needs both to write back data when memory is short.
 gateway:
   # For example `busy_poll: 0s`.
@@ -125,7 +125,7 @@ controller:
   resources:
     requests: {cpu: 50m, memory: 32Mi}
 
-# Moves the pods of a dead machine: see docs/operations/failover.md.
+# Moves the pods of a dead machine: see docs/kubernetes/failover.md.
 failover:
   enabled: true
   # 4s to 2m.
@@ -146,7 +146,7 @@ storageClass:
   encrypt: ""
 
 # NFS servers for ReadWriteMany claims, by their names. Each gets the StorageClass quoin-NAME, which needs
-# csi-driver-nfs. See docs/operations/shares.md. For example:
+# csi-driver-nfs. See docs/kubernetes/shares.md. For example:
 #   files:
 #     # For all of its claims together. It can grow, but not shrink.
 #     size: 200Gi
@@ -166,12 +166,12 @@ shareImage:
   # Empty: the tag that `cargo xtask image` gives it, which changes only with this image.
   tag: ""
 
-# See docs/operations/encryption.md.
+# See docs/volumes/encryption.md.
 encryption:
   # A Secret of yours in the release's namespace, with an entry for each key. Only the gateways mount it.
   secret: ""
 
-# See docs/operations/kubernetes-backups.md.
+# See docs/kubernetes/backups.md.
 backup:
   # The number of movers. They only run if there is a repository.
   movers: 2
@@ -232,7 +232,7 @@ snapshots:
   metadataSecret: ""
   metadataAuthority: ""
 
-# The web interface. It needs identity.enabled. See docs/operations/console.md.
+# The web interface. It needs identity.enabled. See docs/cluster/console.md.
 console:
   enabled: false
   # Without a host, only `kubectl port-forward` reaches it.

@@ -162,7 +162,7 @@ fn the_manuals_check_passes_on_the_disk_of_a_mounted_filesystem_and_a_kill_detac
     let (_, mover) = status["movers"][0]["address"].as_str().unwrap().rsplit_once(':').unwrap();
     let access = access(&dev.managers(), &dev.identity().unwrap());
     let gateway = dev.nbd_address().port();
-    let script = WITH_DISK.replace("MANUAL", &example("docs/operations/drills.md", "e2fsck"));
+    let script = WITH_DISK.replace("MANUAL", &example("docs/backups/testing-backups.md", "e2fsck"));
     let mut guest = Guest::boot(&format!(
         "{access}export QUOIN_GATEWAY={HOST}:{gateway} HOST={HOST} MOVER={mover}\n{script}"
     ));

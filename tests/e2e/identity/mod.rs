@@ -1,4 +1,4 @@
-//! Secure clusters: docs/operations/security.md.
+//! Secure clusters: docs/setup/security.md.
 
 mod disasters;
 mod frames;

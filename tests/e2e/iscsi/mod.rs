@@ -78,7 +78,7 @@ fn shell(dir: &Path, script: &str) -> Ran {
 /// The first example in the manual that contains this text.
 #[track_caller]
 fn from_manual(text: &str) -> &'static str {
-    let mut examples = include_str!("../../../docs/operations/iscsi.md").split("```").skip(1).step_by(2);
+    let mut examples = include_str!("../../../docs/clients/iscsi.md").split("```").skip(1).step_by(2);
     let example = examples.find(|example| example.contains(text)).expect("an example");
     example.split_once('\n').expect("a line with its language").1
 }

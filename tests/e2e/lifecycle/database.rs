@@ -8,7 +8,7 @@ use quoin_e2e::manual::example;
 use quoin_e2e::{Background, target};
 use std::collections::BTreeSet;
 
-const UPGRADE_PAGE: &str = "docs/operations/upgrading.md";
+const UPGRADE_PAGE: &str = "docs/cluster/upgrading.md";
 /// How the manual of 0.4.0 mounts a volume at boot.
 const FORMER_RECIPE: &str = "
     echo 'ATTACH_OPTIONS=--device /dev/nbd0' >/etc/quoin/attach-db.env

@@ -9,7 +9,7 @@ use quoin_e2e::files::package;
 use quoin_e2e::machines::{Machine, Machines, System};
 use quoin_e2e::manual::example;
 
-const ATTACH_PAGE: &str = "docs/operations/attach.md";
+const ATTACH_PAGE: &str = "docs/clients/attach.md";
 const DISK_BYTES: u64 = 4 << 30;
 /// Under emulation, making a filesystem on the README's volume would take minutes.
 const SIZE: (&str, &str) = ("100GiB", "512MiB");

@@ -106,7 +106,7 @@ fn the_shared_console_returns_after_a_reboot_and_stops_with_the_package() {
 
     let url = "http://127.0.0.1:7480";
     configure(machine, "console", "console", &format!("/^tls_/d; /^listen/d; s|^url.*|url = \"{url}\"|"));
-    machine.sh(&example("docs/operations/console.md", "enable --now quoin-console")).ok();
+    machine.sh(&example("docs/cluster/console.md", "enable --now quoin-console")).ok();
     let log_in = format!(
         "link=$(quoin console login --url {url} --output json | jq -r .link)
          curl -fsS --location --cookie-jar cookies --header 'Origin: {url}' --data \"link=${{link#*#}}\" {url}/login"

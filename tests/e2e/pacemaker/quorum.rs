@@ -6,7 +6,7 @@ use quoin_e2e::machines::{Machine, Machines};
 use quoin_e2e::manual::example;
 use quoin_e2e::{program, run};
 
-const PAGE: &str = "docs/operations/two-machines.md";
+const PAGE: &str = "docs/setup/two-machines.md";
 const SERVERS: [usize; 2] = [1, 2];
 
 #[test]

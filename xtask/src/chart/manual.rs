@@ -3,7 +3,6 @@
 use super::{VERSIONS, cases, ensure, helm, text};
 use crate::workspace::{self, at};
 use serde_json::Value;
-use std::fs;
 
 const NAMESPACES: [&str; 2] = ["quoin-system", "velero"];
 /// Words of commands that read or write files. With the manual's alias, those would be the files of a manager's pod.
@@ -11,10 +10,11 @@ const WITH_FILES: [&str; 5] = ["generate", "init", "export", "support-bundle", "
 
 /// `objects` has all that the chart can make.
 pub(super) fn check(objects: &[Value]) -> Result<(), String> {
-    let dir = workspace::root().join("docs/operations");
+    let dir = workspace::root().join("docs");
     let mut checked = 0;
-    for entry in fs::read_dir(&dir).map_err(at(&dir))?.flatten() {
-        let file = entry.path();
+    let mut files = Vec::new();
+    crate::lint::list(&dir, &mut files).map_err(at(&dir))?;
+    for file in files.into_iter().filter(|file| file.extension().is_some_and(|end| end == "md")) {
         let page = workspace::read(&file)?.replace("\\\n", "");
         for line in commands(&page) {
             check_command(line, objects).map_err(|why| format!("{}: {line}: {why}", file.display()))?;

@@ -37,7 +37,7 @@ impl Access {
             )),
             Mode::MultiNodeMultiWriter if access.mount.is_some() => Err(Status::invalid_argument(
                 "ext4 and XFS work on one node at a time: ask for ReadWriteOnce. For a ReadWriteMany filesystem, \
-                 use the class of a share (docs/operations/shares.md); for a virtual machine, `volumeMode: Block`",
+                 use the class of a share (docs/kubernetes/shares.md); for a virtual machine, `volumeMode: Block`",
             )),
             _ => Ok(access),
         }

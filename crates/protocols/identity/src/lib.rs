@@ -2,7 +2,7 @@
 //!
 //! A process keeps its [`Credentials`] and its cluster's [`Trust`] in one [`Security`], which makes and checks its
 //! connections. This crate does not decide who gets a certificate or what it allows: the cluster managers and the
-//! storage nodes do. rustls and webpki do all cryptographic checks. See `docs/operations/security.md`.
+//! storage nodes do. rustls and webpki do all cryptographic checks. See `docs/setup/security.md`.
 
 mod authority;
 mod credentials;

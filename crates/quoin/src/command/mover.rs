@@ -9,7 +9,7 @@ use quoin_backup_shell::Settings;
 use quoin_mover_shell::Config;
 
 const HINT: &str =
-    "give --config a file with a table [repositories.NAME]; docs/operations/backups.md has an example";
+    "give --config a file with a table [repositories.NAME]; docs/backups/backups.md has an example";
 /// The most that the managers take.
 const REPOSITORIES_MAX: usize = 256;
 

@@ -1,4 +1,4 @@
-//! Moves pods off dead machines, as `docs/operations/failover.md` describes.
+//! Moves pods off dead machines, as `docs/kubernetes/failover.md` describes.
 //!
 //! `liveness`, `verdict`, `plan`, `marks` and `disruption` decide, without I/O. `probe` and `survey` collect their
 //! facts, and a `case` carries them out for one node. This module finds the silent nodes, and opens the cases.

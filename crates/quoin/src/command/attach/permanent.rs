@@ -121,7 +121,7 @@ mod tests {
         let line = |flags: &[String], has_systemd| {
             entry("vol1", Path::new("/mnt/vol1"), flags, has_systemd).to_string()
         };
-        let manual = include_str!("../../../../../docs/operations/attach.md");
+        let manual = include_str!("../../../../../docs/clients/attach.md");
         assert!(manual.lines().any(|shown| shown == line(&[], true)), "{}", line(&[], true));
         assert_eq!(
             line(&["--gateway=a:1".into(), "--read-only".into()], false),

@@ -1,6 +1,6 @@
 package PVE::Storage::Custom::QuoinPlugin;
 
-# Quoin as a storage of Proxmox VE: see docs/operations/proxmox.md.
+# Quoin as a storage of Proxmox VE: see docs/clients/proxmox.md.
 #
 # Each disk is a shared volume, and a kernel device on the nodes that use it. The plugin stores nothing, and leaves
 # devices and fences to `quoin`. Proxmox sets the order of the methods' parameters, and adds new ones at the end.
