@@ -2,6 +2,7 @@
 //!
 //! The kinds and their exit codes are a contract (docs/reference/cli.md). Every exit code is decided here.
 
+use quoin_restore::{Obstacle, Question};
 use quoin_rpc::Refusal;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
@@ -136,6 +137,18 @@ impl From<Status> for Failure {
             _ => (Kind::Failed, None),
         };
         let hint = if hint.is_empty() { usual_hint.map(str::to_owned) } else { Some(hint) };
+        Self { kind, message, hint }
+    }
+}
+
+impl From<Question> for Failure {
+    fn from(Question { obstacle, message, hint }: Question) -> Self {
+        let kind = match obstacle {
+            Obstacle::NotFound => Kind::NotFound,
+            Obstacle::Ambiguous => Kind::BadUsage,
+            Obstacle::Unreadable => Kind::Unavailable,
+            Obstacle::Group | Obstacle::NotFinal | Obstacle::Replaced | Obstacle::Other => Kind::Failed,
+        };
         Self { kind, message, hint }
     }
 }

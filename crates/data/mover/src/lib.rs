@@ -28,6 +28,6 @@ pub use pins::{head_of, wrappings};
 pub use repositories::{Access, NotOpened, Opened, Repositories, Tended};
 pub use serving::{Grants, Mark, MarkError, Reply, Server, Surroundings, greet};
 pub use stall::{StallLimits, upload_wait_max};
-pub use standbys::{is_rival, latest, look, newest, newest_together, predates, summary};
+pub use standbys::{is_rival, latest, look, newest, predates, summary};
 pub use upkeep::expired;
 pub use work::{BackUp, Work, failed};

@@ -31,15 +31,6 @@ pub fn predates(backup: &Backup, snapshot: u64, created_unix_ms: u64) -> bool {
     backup.snapshot < snapshot && (created_unix_ms == 0 || backup.about.created_unix_ms <= created_unix_ms)
 }
 
-/// One sound backup of each series, all of the newest instant that they share.
-pub fn newest_together<'a>(members: &[&'a [Backup]]) -> Option<Vec<&'a Backup>> {
-    let group_of =
-        |backup: &Backup| backup.about.group.as_ref().filter(|_| !backup.is_damaged).map(|one| one.id);
-    members.first()?.iter().rev().filter_map(group_of).find_map(|group| {
-        members.iter().map(|backups| backups.iter().find(|backup| group_of(backup) == Some(group))).collect()
-    })
-}
-
 /// What the managers have chosen of a notice's name.
 fn promotion(id: NoticeId) -> u64 {
     u64::from_le_bytes(*id.random.first_chunk().expect("it has 16 bytes"))
@@ -185,19 +176,6 @@ mod tests {
         assert_eq!(after_5_at_50(backup(4, 60, None)), 4, "the ids have gone back");
         assert_eq!(after_5_at_50(backup(4, 0, None)), 5, "its time is unknown");
         assert_eq!(newest(&[backup(5, 0, None), backup(4, 40, None)]).unwrap().snapshot, 5);
-    }
-
-    #[test]
-    fn a_group_goes_back_to_the_newest_instant_that_all_members_have() {
-        let series = |groups: &[u64]| Vec::from_iter(groups.iter().map(|id| backup(*id, 0, Some(*id))));
-        let chosen = |one: &[Backup], other: &[Backup]| {
-            newest_together(&[one, other]).map(|all| Vec::from_iter(all.iter().map(|backup| backup.snapshot)))
-        };
-        let (data, mut log) = (series(&[1, 2, 3, 5]), series(&[1, 3, 4]));
-        assert_eq!(chosen(&data, &log), Some(vec![3, 3]));
-        log[1].is_damaged = true;
-        assert_eq!(chosen(&data, &log), Some(vec![1, 1]));
-        assert_eq!(chosen(&data, &log[1..]), None);
     }
 
     #[test]

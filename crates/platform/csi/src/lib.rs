@@ -7,7 +7,6 @@ mod access;
 mod backup_handle;
 mod calls;
 mod claim;
-mod claim_record;
 pub mod controller;
 mod deadline;
 mod handle;
@@ -15,8 +14,8 @@ mod identity;
 pub mod node;
 mod server;
 
-pub use claim_record::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL};
 pub use handle::{SnapshotHandle, VolumeHandle};
+pub use quoin_restore::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL};
 
 use access::Access;
 use backup_handle::BackupHandle;

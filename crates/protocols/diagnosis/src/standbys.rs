@@ -2,10 +2,17 @@
 
 use crate::states::Mood;
 use quoin_api::v1::{StandbyPoint, StandbyStatus};
+use quoin_types::units::duration::human;
+use std::time::Duration;
 
 /// The name of the backup at this point.
 pub fn name_of(point: &StandbyPoint) -> &str {
     point.backup.as_ref().map_or("", |backup| &backup.name)
+}
+
+/// The age of a backup, in words.
+pub fn age(ms: u64) -> String {
+    human(Duration::from_secs(ms / 1000))
 }
 
 /// The backup that it is copying.

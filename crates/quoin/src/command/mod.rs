@@ -35,6 +35,7 @@ pub(crate) mod standby;
 pub(crate) mod status;
 pub(crate) mod status_check;
 pub(crate) mod support_bundle;
+mod terminal;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod volume;

@@ -3,14 +3,16 @@
 //! A backup is made from an ordinary snapshot, which is deleted when the backup is complete. The hidden one of a job would
 //! not do: the caller is told the backup's instant before the upload, so a job that fails must be repeated with the same.
 
-use super::repository::{self, Entry, Repository};
+use super::repository::{self, Repository, refuse};
 use super::{ask, if_found, names, snapshots};
 use crate::v1::Snapshot;
 use crate::{BackupHandle, Deadline, VolumeHandle};
 use quoin_api::v1::backup_task::Kind;
 use quoin_api::v1::{self as api, BackupJobStage as Stage};
-use quoin_backup::{Backup, Description};
+use quoin_backup::{Backup, Description, Series};
 use quoin_cluster::rules;
+use quoin_restore::exact::Entry;
+use quoin_restore::listing::reference;
 use quoin_rpc::{Managers, Refusal};
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::{Code, Result, Status};
@@ -70,7 +72,7 @@ async fn advance(
     let is_settled = last.as_ref().is_none_or(|job| job.stage() == Stage::Done);
     if is_settled
         && entry.backup.is_some()
-        && let Some(backup) = entry.offered(true)?
+        && let Some(backup) = entry.offered(true).map_err(refuse)?
     {
         delete_own_snapshot(managers, handle).await?;
         return Ok(describe(handle, &backup));
@@ -120,7 +122,7 @@ pub(super) async fn find(managers: &Managers, handle: &BackupHandle) -> Result<O
         return Ok(Some(uploading));
     }
     let entry = look_up(&Repository::of(managers, &cluster, handle).await?, handle, last.as_ref()).await?;
-    Ok(entry.offered(is_ours(&cluster, handle))?.map(|backup| describe(handle, &backup)))
+    Ok(entry.offered(is_ours(&cluster, handle)).map_err(refuse)?.map(|backup| describe(handle, &backup)))
 }
 
 /// What the managers are to restore, and its size.
@@ -129,25 +131,11 @@ pub(super) async fn source(managers: &Managers, handle: &BackupHandle) -> Result
     let last = last_job_if_ours(managers, &cluster, handle).await?;
     let repository = Repository::of(managers, &cluster, handle).await?;
     let entry = look_up(&repository, handle, last.as_ref()).await?;
-    let Some(backup) = entry.offered(is_ours(&cluster, handle))? else {
+    let Some(backup) = entry.restorable(is_ours(&cluster, handle)).map_err(refuse)? else {
         return Err(Status::not_found(format!("repository {} has no {handle}", repository.name())));
     };
-    if backup.is_damaged {
-        let (volume, name) = (&backup.about.volume.name, &backup.about.name);
-        return Err(Status::failed_precondition(format!(
-            "backup {volume}@{name} is damaged: use another, or restore what is left with `quoin backup restore`"
-        )));
-    }
-    let reference = api::BackupRef {
-        repository_id: Vec::new(),
-        repository: repository.name().to_owned(),
-        cluster_id: handle.volume.cluster.0.to_vec(),
-        volume_id: handle.volume.volume.0,
-        volume: backup.about.volume.name,
-        name: backup.about.name,
-        id: Some(quoin_mover::head_of(backup.id)),
-    };
-    Ok((reference, backup.size_bytes))
+    let series = Series { cluster: handle.volume.cluster, volume: handle.volume.volume };
+    Ok((reference(repository.name(), series, &backup), backup.size_bytes))
 }
 
 /// Returns when the backup is no longer listed. B1: one of another cluster stays, because only that may change its series.

@@ -4,8 +4,9 @@ use super::ask;
 use crate::BackupHandle;
 use crate::backup_handle::RepositoryTag;
 use quoin_api::v1 as api;
-use quoin_backup::Backup;
 use quoin_mover::Listed;
+use quoin_restore::exact::Entry;
+use quoin_restore::{Obstacle, Question};
 use quoin_rpc::Managers;
 use quoin_types::hex;
 use std::time::Duration;
@@ -18,36 +19,6 @@ const LISTED_WITHIN: Duration = Duration::from_secs(20);
 pub(super) struct Repository {
     found: api::FindRepositoryReply,
     managers: Managers,
-}
-
-/// What a repository says about a backup.
-pub(super) struct Entry {
-    pub(super) backup: Option<Backup>,
-    /// Whether the series' head says so. Otherwise the answer may be wrong either way.
-    pub(super) is_certain: bool,
-}
-
-impl Entry {
-    /// The backup, or `None` only if it is sure not to exist.
-    ///
-    /// One that no head lists may have been deleted. The cluster that made it can repair the series, so it waits for
-    /// that. Any other cannot, and may be all that is left. There, the job that pins the backup checks that it is whole.
-    pub(super) fn offered(self, is_ours: bool) -> Result<Option<Backup>> {
-        match self.backup {
-            None if !self.is_certain => Err(Status::unavailable(
-                "the list of the volume's backups is damaged: see `quoin backup list`",
-            )),
-            Some(backup) if is_ours && !self.is_certain => {
-                let volume = &backup.about.volume.name;
-                Err(Status::failed_precondition(format!(
-                    "backup {volume}@{} may have been deleted, because the list of the volume's backups is damaged: \
-                     to use it anyway, run `quoin backup repair {volume}`",
-                    backup.about.name
-                )))
-            }
-            backup => Ok(backup),
-        }
-    }
 }
 
 impl Repository {
@@ -106,15 +77,19 @@ impl Repository {
             return Ok(Entry { backup: None, is_certain: true });
         };
         let listed = Listed::from_message(series).ok_or_else(|| failed("the mover has a newer version"))?;
-        let named = |all: Vec<Backup>| all.into_iter().rfind(|backup| backup.about.name == handle.name);
-        Ok(match (named(listed.backups), named(listed.unconfirmed)) {
-            (None, Some(backup)) => Entry { backup: Some(backup), is_certain: false },
-            (backup, _) => Entry { backup, is_certain: listed.damage.is_none() },
-        })
+        Ok(Entry::of(listed, &handle.name))
     }
 }
 
 /// The cluster's id and its movers, among other things.
 pub(super) async fn cluster(managers: &Managers) -> Result<api::ClusterStatus> {
     ask!(managers, get_status, api::GetStatusRequest { brief: true }).await
+}
+
+/// Nobody can be asked, so the call fails.
+pub(super) fn refuse(Question { obstacle, message, .. }: Question) -> Status {
+    match obstacle {
+        Obstacle::Unreadable => Status::unavailable(message),
+        _ => Status::failed_precondition(message),
+    }
 }

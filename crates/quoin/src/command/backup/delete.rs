@@ -1,9 +1,10 @@
 //! `quoin backup delete`.
 
 use super::jobs::Job;
-use super::lookup::{choose, split, warn_of};
+use super::lookup::{split, warn_of};
 use super::{movers, series};
 use crate::client::{Client, Cluster};
+use crate::command::terminal::Terminal;
 use crate::command::wait::NoWaitArgs;
 use crate::failure::Failure;
 use crate::view::Report;
@@ -11,6 +12,7 @@ use clap::Args;
 use quoin_api::v1::{DeleteBackupRequest, DeleteBackupTask};
 use quoin_backup::{Description, Series};
 use quoin_mover::current::IfDamaged;
+use quoin_restore::one::choose;
 
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
@@ -43,7 +45,7 @@ pub(super) async fn run(client: &Client, args: &DeleteArgs) -> Result<Report, Fa
     let (repository, listed) =
         movers::list(client, args.repository.as_deref(), args.series, Some(volume)).await?;
     listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
-    let (series, backup) = choose(&listed, volume, name, IfDamaged::Take)?;
+    let (series, backup) = choose(&Terminal::ASKING, &listed, volume, name, IfDamaged::Take)?;
     let request = DeleteBackupRequest {
         repository,
         cluster_id: series.cluster.0.to_vec(),

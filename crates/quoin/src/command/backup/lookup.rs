@@ -1,22 +1,19 @@
 //! Finds backups by the names of their volumes.
 
 use super::RepositoryArgs;
-use super::movers::admit_unconfirmed;
-use super::passes::Passes;
 use crate::cli::Output;
 use crate::command::keys::KeyFlags;
+use crate::command::terminal::Terminal;
 use crate::command::wait::Progress;
 use crate::failure::{Failure, Kind};
-use crate::units::size::Size;
-use crate::view::words;
 use clap::Args;
 use quoin_backup::{Backup, Error, Repository, Series};
 use quoin_cipher::Cipher;
-use quoin_mover::current::{self, Contender, IfDamaged, Undecided};
-use quoin_mover::{Listed, wrappings};
+use quoin_mover::current::IfDamaged;
+use quoin_mover::wrappings;
+use quoin_restore::listing::{self, LIST_HINT};
+use quoin_restore::one;
 use quoin_types::WrappedKey;
-
-const LIST_HINT: &str = "`quoin backup list` shows the backups that exist";
 
 #[derive(Debug, Args)]
 pub(super) struct BackupName {
@@ -44,60 +41,13 @@ pub(super) struct Found {
 
 /// Says that a series could not be read completely.
 pub(crate) fn warn_of(damage: &impl std::fmt::Display) {
-    eprintln!("warning: {damage}; the list of that series may lack backups, or include deleted ones");
-}
-
-/// What a command for all volumes lists among its failures for a series of which nothing can be read.
-pub(crate) fn unreadable_series(series: Series) -> (String, Failure) {
-    let message = format!("no backup of series {series} can be read, so a volume may be missing or outdated");
-    let hint = "let the movers read its objects, or restore those from the bucket's versions";
-    (format!("series {series}"), Failure::failed(message).hint(hint))
+    listing::warn_of(&Terminal::ASKING, damage);
 }
 
 /// The two parts of `VOLUME@BACKUP`.
 pub(super) fn split(text: &str) -> Result<(&str, &str), Failure> {
     let parts = text.split_once('@').filter(|(volume, _)| !volume.is_empty());
     parts.ok_or_else(|| Failure::bad_usage("name one backup, as VOLUME@BACKUP").hint(LIST_HINT))
-}
-
-/// What [`current::choose`] decides. Its warnings are printed.
-pub(crate) fn choose<'a>(
-    all: &'a [Listed],
-    volume: &str,
-    name: &str,
-    if_damaged: IfDamaged,
-) -> Result<(Series, &'a Backup), Failure> {
-    let none =
-        |what: String| Failure::not_found(format!("the repository has no backup {what}")).hint(LIST_HINT);
-    let chosen = current::choose(all, volume, name, if_damaged).map_err(|undecided| match undecided {
-        Undecided::NoVolume => none(format!("of a volume {volume}")),
-        Undecided::NoBackup => none(format!("{volume}@{name}")),
-        Undecided::Several(all) => {
-            Failure::bad_usage(format!("{} volumes have had the name {volume}", all.len()))
-                .hint(format!("choose one: {}", offer("--series", all.into_iter())))
-        }
-        Undecided::Outdated(one, successor) => outdated("--series", one, successor),
-    })?;
-    chosen.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-    Ok((chosen.listed.series, chosen.backup))
-}
-
-/// A series, and what tells it from others.
-pub(crate) fn describe(one: Contender<'_>) -> String {
-    let Backup { about, data_bytes, size_bytes, .. } = one.last;
-    let time = words::time(about.created_unix_ms).unwrap_or_else(|| "an unknown time".to_owned());
-    let sizes = format!("{} of data in {}", Size(*data_bytes), Size(*size_bytes));
-    format!("{} ({}@{} of {time}, {sizes})", one.series(), one.name(), about.name)
-}
-
-/// The choices, each with the flag that makes it.
-pub(super) fn offer<'a>(flag: &str, all: impl Iterator<Item = Contender<'a>>) -> String {
-    Vec::from_iter(all.map(|one| format!("{flag} {}", describe(one)))).join(", or ")
-}
-
-pub(super) fn outdated(flag: &str, one: Contender<'_>, successor: Series) -> Failure {
-    Failure::failed(format!("{} has moved to series {successor}, which cannot be read", one.name()))
-        .hint(format!("make that readable, or go back to before the move with {flag} {}", describe(one)))
 }
 
 impl BackupName {
@@ -107,23 +57,18 @@ impl BackupName {
         let reading = quoin_mover::list(&repository, self.series, Some(volume));
         let mut listed =
             Progress::spinner(output).during("reading the list of backups".to_owned(), reading).await?;
-        for one in &mut listed {
-            one.damage.iter().for_each(warn_of);
-            admit_unconfirmed(&mut one.backups, &mut one.unconfirmed);
-        }
-        let mut passes = Passes::for_name(name, if_damaged);
-        let (series, backup) = loop {
-            let (series, backup) = choose(&listed, volume, name, if_damaged)?;
-            let backup = backup.clone();
-            let lacking = match passes.may_pass(series, &backup) {
-                // Reading it needs no listing, and verifies everything anyway.
-                true => quoin_backup::lacking(&repository, series, backup.id).await.ok().flatten(),
-                false => None,
-            };
-            let Some(error) = lacking else { break (series, backup) };
-            let why = format!("backup {volume}@{} is incomplete: {error}", backup.about.name);
-            passes.pass_over(listed.iter_mut(), &[(series, backup.id)], Failure::new(Kind::Damaged, why))?;
+        let check = async |series: Series, backup: &Backup, has_fallback: bool| {
+            // Reading it needs no listing, and verifies everything anyway.
+            if has_fallback
+                && let Ok(Some(error)) = quoin_backup::lacking(&repository, series, backup.id).await
+            {
+                let why = format!("backup {volume}@{} is incomplete: {error}", backup.about.name);
+                return Err(Failure::new(Kind::Damaged, why));
+            }
+            Ok((series, backup.clone()))
         };
+        let (series, backup) =
+            one::carry_out(&Terminal::ASKING, &mut listed, (volume, name), if_damaged, check).await?;
         let own = listed.iter().find(|one| one.series == series).expect("it was chosen from these");
         let keys = wrappings(&backup, &own.backups);
         let name = format!("{volume}@{}", backup.about.name);
@@ -184,24 +129,5 @@ pub(super) mod tests {
             Backup { id, snapshot, size_bytes: 0, data_bytes: 0, uploaded_bytes: 0, is_damaged: false, about }
         };
         (1..).zip(series).map(backup).collect()
-    }
-
-    fn chosen(series: &[(&str, u64)], volume: &str, name: &str) -> Option<u64> {
-        let listed = [Listed::of(SERIES, backups(series))];
-        choose(&listed, volume, name, IfDamaged::Take).ok().map(|(_, backup)| backup.snapshot)
-    }
-
-    #[test]
-    fn a_name_does_not_reach_the_backups_that_its_volume_got_after_a_rename() {
-        let series = [("db", 10), ("db-old", 20)];
-        assert_eq!(["latest", "1", "2"].map(|name| chosen(&series, "db", name)), [Some(1), Some(1), None]);
-        assert_eq!(chosen(&series, "db-old", "latest"), Some(2));
-    }
-
-    #[test]
-    fn the_latest_backup_is_that_of_the_newest_snapshot_even_if_the_clock_went_back_or_its_time_is_unknown() {
-        for times in [[20, 10], [10, 0], [0, 10]] {
-            assert_eq!(chosen(&times.map(|time| ("db", time)), "db", "latest"), Some(2), "{times:?}");
-        }
     }
 }

@@ -11,7 +11,6 @@ mod key;
 mod list;
 pub(super) mod lookup;
 pub(super) mod movers;
-pub(super) mod passes;
 pub(super) mod restore;
 mod restore_all;
 mod series;

@@ -1,11 +1,10 @@
 //! Asks the movers what a repository holds, so that a command needs neither its credentials nor its key.
 
-use super::lookup::warn_of;
 use crate::client::{Client, Cluster};
 use crate::command::wait::Progress;
 use crate::failure::Failure;
 use quoin_api::v1::{FindRepositoryRequest, ListBackupsRequest};
-use quoin_backup::{Backup, Series};
+use quoin_backup::Series;
 use quoin_mover::Listed;
 use quoin_rpc::{is_unreachable, list_backups};
 
@@ -42,30 +41,4 @@ pub(crate) async fn list(
             .hint("use their version of Quoin, or a later one")
     })?;
     Ok((found.name, listed))
-}
-
-/// Like [`list`], for a restore: the unconfirmed backups count too, and it warns of all that is in doubt.
-pub(super) async fn restorable(
-    client: &Client,
-    repository: Option<&str>,
-    series: Option<Series>,
-    volume: Option<&str>,
-) -> Result<(String, Vec<Listed>), Failure> {
-    let (repository, mut listed) = list(client, repository, series, volume).await?;
-    for one in &mut listed {
-        one.damage.iter().for_each(warn_of);
-        admit_unconfirmed(&mut one.backups, &mut one.unconfirmed);
-    }
-    Ok((repository, listed))
-}
-
-/// Moves the backups of a series that no head lists to the others, and says so.
-pub(crate) fn admit_unconfirmed(backups: &mut Vec<Backup>, unconfirmed: &mut Vec<Backup>) {
-    for Backup { about, .. } in &*unconfirmed {
-        eprintln!(
-            "warning: backup {}@{} is unconfirmed: its head is lost or not written yet, but it can be used",
-            about.volume.name, about.name
-        );
-    }
-    backups.append(unconfirmed);
 }

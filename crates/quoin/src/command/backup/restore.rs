@@ -1,10 +1,10 @@
 //! `quoin backup restore`.
 
-use super::lookup::{choose, split};
+use super::lookup::split;
 use super::movers;
-use super::passes::Passes;
 use super::restore_all::{self, AllArgs};
 use crate::client::{Client, Cluster};
+use crate::command::terminal::Terminal;
 use crate::command::volume::create::{SettingFlags, until_ready};
 use crate::command::volume::flatten::{FillWait, filled_within};
 use crate::command::volume::rollback::{RollbackFlags, roll_back};
@@ -16,6 +16,8 @@ use clap::{ArgGroup, Args};
 use quoin_api::v1;
 use quoin_backup::{Backup, Series};
 use quoin_mover::current::IfDamaged;
+use quoin_restore::listing::reference;
+use quoin_restore::one;
 use quoin_types::KeyName;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -111,16 +113,11 @@ pub(crate) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
     let Some(backup) = &args.backup else { return restore_all::run(client, args).await };
     let (volume, name) = split(backup)?;
     let (repository, mut listed) =
-        movers::restorable(client, args.repository.as_deref(), args.series, Some(volume)).await?;
+        movers::list(client, args.repository.as_deref(), args.series, Some(volume)).await?;
     let if_damaged = if args.allow_incomplete { IfDamaged::Take } else { IfDamaged::PassOver };
-    let mut passes = Passes::for_name(name, if_damaged);
-    loop {
-        let (series, backup) = choose(&listed, volume, name, if_damaged)?;
-        let tried = [(series, backup.id)];
-        let ended = restore(client, args, &repository, series, backup).await;
-        let Err(failure) = ended else { return ended };
-        passes.pass_over(listed.iter_mut(), &tried, failure)?;
-    }
+    let attempt =
+        async |series: Series, backup: &Backup, _| restore(client, args, &repository, series, backup).await;
+    one::carry_out(&Terminal::ASKING, &mut listed, (volume, name), if_damaged, attempt).await
 }
 
 async fn restore(
@@ -135,8 +132,7 @@ async fn restore(
     if backup.is_damaged {
         eprintln!("warning: a check has found damage in {title}; reading the lost parts will fail");
     }
-    let (backup, to) =
-        (reference(repository.to_owned(), series, volume, backup), args.to.as_deref().unwrap_or(volume));
+    let (backup, to) = (reference(repository, series, backup), args.to.as_deref().unwrap_or(volume));
     if !args.in_place && args.rollback.dry_run {
         return dry_run(client, args, backup, to, &title).await;
     }
@@ -147,18 +143,6 @@ async fn restore(
     let request =
         v1::RollBackRequest { to, backup: Some(backup), risks: Some(args.risks()), ..Default::default() };
     roll_back(client, request, &title, &args.rollback, args.wait).await
-}
-
-pub(crate) fn reference(repository: String, series: Series, volume: &str, backup: &Backup) -> v1::BackupRef {
-    v1::BackupRef {
-        repository_id: Vec::new(),
-        repository,
-        cluster_id: series.cluster.0.to_vec(),
-        volume_id: series.volume.0,
-        volume: volume.to_owned(),
-        name: backup.about.name.clone(),
-        id: Some(quoin_mover::head_of(backup.id)),
-    }
 }
 
 /// Restores a backup to a new volume, and returns as soon as that can be used.

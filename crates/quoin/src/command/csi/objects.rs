@@ -4,9 +4,9 @@ use crate::failure::Failure;
 use crate::view::{Report, json_line};
 use quoin_api::v1::Volume;
 use quoin_cluster::Labels;
-use quoin_csi::{CLAIM_LABEL, ClaimRecord, DRIVER, NAMESPACE_LABEL, TOPOLOGY_ATTACH, VolumeHandle};
+use quoin_csi::{ClaimRecord, DRIVER, TOPOLOGY_ATTACH, VolumeHandle};
+use quoin_restore::claims::claim_name;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// The longest name of a namespace. Other names may be longer, but some end up in labels.
 const NAME_BYTES_MAX: usize = 63;
@@ -37,40 +37,6 @@ pub(super) fn fitted(name: &str) -> String {
     let name: String = name.chars().map(fit).collect();
     let name = name[name.len().saturating_sub(NAME_BYTES_MAX)..].trim_matches('-');
     if name.is_empty() { "snapshot" } else { name }.to_owned()
-}
-
-/// `NAMESPACE/NAME` of the claim that these labels name.
-pub(crate) fn claim_name(labels: &Labels) -> Option<String> {
-    Some(format!("{}/{}", labels.get(NAMESPACE_LABEL)?, labels.get(CLAIM_LABEL)?))
-}
-
-/// Leaves out the volumes whose claim's name has had another one since. `about` gives a volume's labels, and its id in
-/// the cluster of the claims.
-///
-/// The times of backups say nothing, because a volume that has outlived its claim is still backed up. A new claim may
-/// also have been given an old volume, so the ids only count if the age of a claim is unknown.
-pub(crate) fn last_of_each_claim<'a, T>(
-    volumes: impl Iterator<Item = &'a T>,
-    about: impl Fn(&'a T) -> (&'a Labels, u64),
-) -> Vec<&'a T> {
-    let (mut by_claim, mut last) = (BTreeMap::<String, Vec<_>>::new(), Vec::new());
-    for volume in volumes {
-        let (labels, id) = about(volume);
-        let created = ClaimRecord::read(labels).map(|claim| claim.created);
-        match claim_name(labels) {
-            Some(claim) => by_claim.entry(claim).or_default().push((created, id, volume)),
-            None => last.push(volume),
-        }
-    }
-    for rivals in by_claim.into_values() {
-        let are_dated = rivals.iter().all(|(created, ..)| created.is_some());
-        // A clone or a restored copy inherits the claim's record from the claim's own volume, which is older.
-        let rank =
-            |created: Option<u64>, id: u64| if are_dated { (created, u64::MAX - id) } else { (None, id) };
-        let newest = rivals.into_iter().max_by_key(|(created, id, _)| rank(*created, *id));
-        last.extend(newest.map(|(.., volume)| volume));
-    }
-    last
 }
 
 /// The claim in a volume's labels, or `None` if it has never had one.

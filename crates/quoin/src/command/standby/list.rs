@@ -1,15 +1,14 @@
 //! `quoin standby list`.
 
-use super::{followed, origin, standbys};
+use super::standbys;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::view::table::table;
 use crate::view::{Report, words};
 use quoin_api::v1::{StandbyPoint, StandbyStatus};
-use quoin_diagnosis::standbys::{is_late, name_of, round, state};
-use quoin_types::units::duration::human;
+use quoin_diagnosis::standbys::{age, is_late, name_of, round, state};
+use quoin_restore::promote::{followed, origin};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 pub(super) async fn run(client: &Client) -> Result<Report, Failure> {
     let all = standbys(client).await?;
@@ -19,10 +18,6 @@ pub(super) async fn run(client: &Client) -> Result<Report, Failure> {
 }
 
 /// A length of time, in whole seconds.
-pub(super) fn age(ms: u64) -> String {
-    human(Duration::from_secs(ms / 1000))
-}
-
 fn row(status: &StandbyStatus) -> Vec<String> {
     let (_, state) = state(status);
     let backup = status.fallback.as_ref().map_or("-", name_of).to_owned();

@@ -1,12 +1,10 @@
 //! `quoin standby`.
 
 mod create;
-mod groups;
 mod list;
 mod manifests;
 pub(super) mod notices;
 mod promote;
-mod replaced;
 
 use super::answer;
 use super::results::Results;
@@ -15,7 +13,6 @@ use crate::client::{Client, Cluster};
 use crate::failure::Failure;
 use clap::Subcommand;
 use quoin_api::v1;
-use quoin_backup::Series;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -40,14 +37,4 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
 
 async fn standbys(client: &Client) -> Result<Vec<v1::StandbyStatus>, Failure> {
     Ok(client.ask(Cluster::list_standbys, v1::ListStandbysRequest {}).await?.standbys)
-}
-
-/// The backup that a standby began with, which names its series and its repository.
-fn origin(status: &v1::StandbyStatus) -> v1::BackupRef {
-    status.standby.as_ref().and_then(|standby| standby.series.clone()).unwrap_or_default()
-}
-
-fn followed(status: &v1::StandbyStatus) -> Option<Series> {
-    let origin = origin(status);
-    Series::from_ids(&origin.cluster_id, origin.volume_id)
 }

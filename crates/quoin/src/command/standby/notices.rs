@@ -4,11 +4,12 @@ use crate::client::{Client, Cluster};
 use crate::command::backup::movers;
 use crate::command::volume::lookup;
 use crate::failure::Failure;
-use crate::view::{Report, words};
+use crate::view::Report;
 use clap::Args;
 use quoin_api::v1::{DismissNoticesRequest, Volume};
-use quoin_backup::{Notice, NoticeId, Series};
+use quoin_backup::Series;
 use quoin_mover::Listed;
+use quoin_restore::listing::last_promotion;
 use serde_json::json;
 
 #[derive(Debug, Args)]
@@ -33,18 +34,6 @@ pub(crate) async fn own_series(
 
 pub(crate) fn summary(listed: &Listed) -> u64 {
     quoin_mover::summary(listed.notices.iter().map(|(id, _)| *id))
-}
-
-/// The last of the promotions that count, in words.
-pub(crate) fn last_promotion(listed: &Listed, counts: impl Fn(NoticeId) -> bool) -> Option<String> {
-    let notices = listed.notices.iter().filter(|(id, _)| counts(*id)).map(|(_, notice)| notice.as_ref());
-    Some(match notices.max_by_key(|notice| notice.map(|one| one.created_unix_ms))? {
-        Some(Notice { series, volume, created_unix_ms }) => {
-            let time = words::time(*created_unix_ms).unwrap_or_else(|| "an unknown time".to_owned());
-            format!("standby {volume} (series {series}) was promoted at {time}")
-        }
-        None => "a standby was promoted".to_owned(),
-    })
 }
 
 /// Dismisses the notices in a series, and returns the last of them in words.

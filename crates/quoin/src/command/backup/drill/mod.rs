@@ -4,10 +4,11 @@ pub(crate) mod check;
 mod one;
 mod sample;
 
-use super::lookup::{choose, warn_of};
+use super::lookup::warn_of;
 use super::{movers, per_million};
 use crate::client::{Client, Cluster};
 use crate::command::attach::GatewayFlag;
+use crate::command::terminal::Terminal;
 use crate::failure::Failure;
 use crate::view::{self, Report};
 use clap::{ArgGroup, Args};
@@ -16,6 +17,7 @@ use quoin_api::v1;
 use quoin_backup::{Description, Series};
 use quoin_mover::current::IfDamaged;
 use quoin_mover::{Listed, latest};
+use quoin_restore::one::choose;
 use quoin_types::units::duration::Period;
 use quoin_types::{ClusterId, VolumeId};
 use serde_json::json;
@@ -129,7 +131,7 @@ fn latest_of(listed: &[Listed], volume: &str) -> Result<Chosen, Failure> {
 
 fn among(listed: &[Listed], volume: &str, name: &str) -> Result<Chosen, Failure> {
     listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
-    let (series, backup) = choose(listed, volume, name, IfDamaged::Take)?;
+    let (series, backup) = choose(&Terminal::ASKING, listed, volume, name, IfDamaged::Take)?;
     // Later backups may have another name for the volume.
     let all = listed.iter().filter(|one| one.series == series).flat_map(|one| &one.backups);
     let is_newest = latest(all).is_some_and(|newest| newest.id == backup.id);

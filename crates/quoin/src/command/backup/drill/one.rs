@@ -6,7 +6,7 @@ use super::check::Check;
 use super::sample;
 use crate::client::{Client, Cluster};
 use crate::command::attach::{error, temporary};
-use crate::command::backup::restore::{CREATED_WITHIN, reference};
+use crate::command::backup::restore::CREATED_WITHIN;
 use crate::command::volume::create::until_ready;
 use crate::command::volume::lookup;
 use crate::command::wait::{Progress, while_pending};
@@ -17,6 +17,7 @@ use quoin_api::v1;
 use quoin_attach::Probe;
 use quoin_backup::{Backup, Description, Series};
 use quoin_cluster::rules::{DRILL_TROUBLE_BYTES_MAX, TEMPORARY_LABEL};
+use quoin_restore::listing::reference;
 use quoin_types::hex;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -136,7 +137,7 @@ impl Drill<'_> {
             labels: [(TEMPORARY_LABEL.to_owned(), "true".to_owned())].into(),
             ..Default::default()
         };
-        let backup = reference(series.repository.clone(), chosen.series, &series.volume, &chosen.backup);
+        let backup = reference(&series.repository, chosen.series, &chosen.backup);
         let risks = Some(v1::RestoreRisks { no_pin: self.no_pin, incomplete: false });
         let request = v1::RestoreVolumeRequest {
             volume: Some(wanted),

@@ -1,15 +1,11 @@
 //! `quoin backup restore --all`. Each volume gets a label that names its backup, so that the command can be repeated.
 
-mod plan;
-mod rehearsal;
-mod rivals;
-
-use super::lookup::unreadable_series;
 use super::movers;
-use super::restore::{RestoreArgs, create, reference, until_created};
+use super::restore::{RestoreArgs, create, rehearse, until_created};
 use crate::client::Client;
 use crate::command::csi::objects;
 use crate::command::results::Results;
+use crate::command::terminal::Terminal;
 use crate::command::volume::flatten::filled_within;
 use crate::command::volume::lookup;
 use crate::command::wait::{Deadline, Progress};
@@ -17,17 +13,15 @@ use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use plan::{Choice, Step};
-use quoin_api::v1::{BackupRef, CreateVolumeRequest, Volume};
+use quoin_api::v1::{BackupRef, CreateVolumeRequest, RestorePlan, Volume};
 use quoin_backup::{Backup, Series};
-use quoin_mover::current::{RESTORED_FROM, is_unreadable};
+use quoin_restore::all::{self, AT_ONCE, Choice, Step, Wish};
+use quoin_restore::listing::reference;
 use quoin_types::ClusterId;
 use serde_json::json;
+use tonic::{Code, Status};
 
-/// Each restore waits for a heartbeat of a mover, which pins this many backups at once.
-const AT_ONCE: usize = 16;
-
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct AllArgs {
     /// The cluster that made the backups [default: the only one whose volumes are missing here]
     #[arg(long, value_name = "ID", conflicts_with = "backup")]
@@ -59,28 +53,25 @@ pub(crate) struct AllArgs {
 }
 
 pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, Failure> {
-    let (repository, mut listed) = movers::restorable(client, args.repository.as_deref(), None, None).await?;
-    let unreadable = Vec::from_iter(listed.iter().filter(|one| is_unreadable(one)).map(|one| one.series));
-    if let Some(before) = args.which.before {
-        plan::keep_before(&mut listed, u64::try_from(before.as_millisecond()).unwrap_or(0));
-    }
+    let AllArgs { from_cluster, namespace, prefix, choose, prefer_last, before, .. } = args.which.clone();
+    let AllArgs { ignore_groups, keep_groups, .. } = args.which;
+    let wish =
+        Wish { from_cluster, namespace, prefix, choose, prefer_last, before, ignore_groups, keep_groups };
+    let (repository, mut listed) = movers::list(client, args.repository.as_deref(), None, None).await?;
     let volumes = lookup::without_segments(client).await?;
-    let rehearsed = rehearsal::run(client, args, &repository, &mut listed, &volumes).await?;
-    let plan = plan::make(&listed, &volumes, &args.which)?;
-    plan.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-    let room = match args.rollback.ignore_space {
-        true => Ok(()),
-        false => rehearsal::check_room(
-            plan.choices.iter().filter_map(|one| rehearsed.of(one)?.as_ref().ok()?.as_ref()),
-        ),
-    };
+    let planning = all::rehearse(&Terminal::ASKING, &mut listed, &volumes, &wish, async |choice, backup| {
+        let (wanted, backup) = request(client, args, &repository, choice, backup).await?;
+        unless_too_old(rehearse(client, args, wanted, backup).await)
+    });
+    let plan = Progress::spinner(client.output).during("checking the backups".to_owned(), planning).await?;
+    let room = if args.rollback.ignore_space { Ok(()) } else { plan.room.map_err(Failure::from) };
     if !args.rollback.dry_run {
         room.clone()?;
     }
 
     let (mut bar, mut ended) = (Progress::new(client.output, "{bar:30} {pos}/{len} {msg}"), Vec::new());
-    let each =
-        stream::iter(&plan.choices).map(|choice| carry_out(client, args, &repository, choice, &rehearsed));
+    let each = stream::iter(&plan.choices)
+        .map(|(choice, in_trial)| carry_out(client, args, &repository, choice, in_trial.clone()));
     let mut each = std::pin::pin!(each.buffered(AT_ONCE));
     while let Some(volume) = each.next().await {
         ended.push(volume);
@@ -90,7 +81,7 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
 
     let mut results = Results { objects: args.which.manifests.then(Vec::new), ..Results::default() };
     let deadline = args.wait.deadline();
-    for (choice, ended) in plan.choices.iter().zip(ended) {
+    for ((choice, _), ended) in plan.choices.iter().zip(ended) {
         let noted = match ended {
             Ok(volume) => finish(client, args, choice, volume, deadline, &mut results).await,
             Err(failure) => Err(failure),
@@ -98,8 +89,15 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
         results.failures.extend(noted.err().map(|failure| (choice.name().to_owned(), failure)));
     }
     results.failures.extend(room.err().map(|failure| ("all volumes".to_owned(), failure)));
-    results.failures.extend(unreadable.into_iter().map(unreadable_series));
+    results.failures.extend(plan.unreadable);
     results.report(client)
+}
+
+fn unless_too_old(answer: Result<RestorePlan, Status>) -> Result<Option<RestorePlan>, Failure> {
+    match answer {
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        answer => Ok(Some(answer?)),
+    }
 }
 
 /// The restored volume. `None` in a dry run, and if the original is still there.
@@ -108,14 +106,14 @@ async fn carry_out(
     args: &RestoreArgs,
     repository: &str,
     choice: &Choice<'_>,
-    rehearsed: &rehearsal::Rehearsed,
+    in_trial: Option<Failure>,
 ) -> Result<Option<Volume>, Failure> {
     let name = choice.name();
-    match choice.step.as_ref().map_err(Failure::clone)? {
+    match choice.step.as_ref().map_err(Clone::clone)? {
         Step::Keep(_) if args.rollback.dry_run => Ok(None),
         Step::Leave => Ok(None),
         Step::Keep(_) => until_created(client, name).await.map(Some),
-        Step::Restore(_) if args.rollback.dry_run => rehearsed.of(choice).cloned().transpose().map(|_| None),
+        Step::Restore(_) if args.rollback.dry_run => in_trial.map_or(Ok(None), Err),
         // Whatever has failed in the rehearsal is tried all the same, because the cause may have passed.
         // The objects are looked for again, because no pin has kept them since.
         Step::Restore(backup) => {
@@ -133,10 +131,10 @@ async fn request(
     backup: &Backup,
 ) -> Result<(CreateVolumeRequest, BackupRef), Failure> {
     let mut wanted = args.request(client, choice.name()).await?;
-    wanted.labels.insert(RESTORED_FROM.to_owned(), format!("{}/{}", choice.series, backup.about.name));
+    wanted.labels.extend([choice.label_for(backup)]);
     // Like a provisioned volume, it is only for the node that Kubernetes publishes it to.
     wanted.guarded |= args.which.manifests && choice.claim().is_some();
-    Ok((wanted, reference(repository.to_owned(), choice.series, &backup.about.volume.name, backup)))
+    Ok((wanted, reference(repository, choice.series, backup)))
 }
 
 async fn finish(
@@ -161,7 +159,7 @@ async fn finish(
 fn note(choice: &Choice<'_>, is_dry_run: bool, results: &mut Results) -> Result<(), Failure> {
     let (name, claim) = (choice.name(), choice.claim());
     let title = claim.as_ref().map_or_else(|| name.to_owned(), |claim| format!("{name} (claim {claim})"));
-    let (state, backup, text) = match choice.step.as_ref().map_err(Failure::clone)? {
+    let (state, backup, text) = match choice.step.as_ref().map_err(Clone::clone)? {
         Step::Leave => ("exists", None, format!("{title} still exists, and is left as it is")),
         Step::Keep(backup) => {
             ("kept", Some(*backup), format!("{title} was already restored from backup {backup}"))
@@ -180,4 +178,15 @@ fn note(choice: &Choice<'_>, is_dry_run: bool, results: &mut Results) -> Result<
         .done
         .push(json!({ "volume": name, "claim": claim, "series": series, "backup": backup, "state": state }));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn managers_that_cannot_try_a_restore_do_not_fail_it() {
+        assert!(matches!(unless_too_old(Err(Status::unimplemented(""))), Ok(None)));
+        assert!(unless_too_old(Err(Status::failed_precondition("no key"))).is_err());
+    }
 }

@@ -1,37 +1,60 @@
-//! Chooses the volumes that `--all` restores, and the backup of each. It asks nobody.
+//! Chooses the volumes that `quoin backup restore --all` restores, and the backup of each.
 
-use super::{AllArgs, rivals};
-use crate::command::csi::objects::claim_name;
-use crate::failure::Failure;
-use crate::view::words;
+mod rehearsal;
+mod rivals;
+
+pub use rehearsal::{AT_ONCE, Rehearsed, rehearse};
+
+use crate::claims::claim_name;
+use crate::groups::{SETBACK_MS_MAX, common_backups};
+use crate::listing::LIST_HINT;
+use crate::{NAMESPACE_LABEL, Obstacle, Question};
 use quoin_api::v1::{Volume, VolumeState};
 use quoin_backup::{Backup, Series};
 use quoin_cluster::Labels;
-use quoin_csi::NAMESPACE_LABEL;
+use quoin_diagnosis::states::time;
 use quoin_mover::current::{Contender, RESTORED_FROM};
-use quoin_mover::{Listed, latest, newest, newest_together};
+use quoin_mover::{Listed, latest, newest};
 use quoin_types::ClusterId;
 use quoin_types::units::size::Size;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A group's instant is only used without asking if it is at most this much older than a member's newest backup.
-const GROUP_LAG_MAX_MS: u64 = 24 * 3600 * 1000;
-
-pub(super) struct Plan<'a> {
-    /// By the volumes' names.
-    pub(super) choices: Vec<Choice<'a>>,
-    pub(super) warnings: Vec<String>,
+/// The command's flags.
+#[derive(Clone, Debug, Default)]
+#[expect(missing_docs, reason = "the command's help explains them")]
+pub struct Wish {
+    pub from_cluster: Option<ClusterId>,
+    pub namespace: Option<String>,
+    pub prefix: Option<String>,
+    pub choose: Vec<Series>,
+    pub prefer_last: bool,
+    pub before: Option<jiff::Timestamp>,
+    pub ignore_groups: bool,
+    pub keep_groups: bool,
 }
 
-pub(super) struct Choice<'a> {
-    pub(super) series: Series,
+struct Plan<'a> {
+    /// By the volumes' names.
+    choices: Vec<Choice<'a>>,
+    warnings: Vec<String>,
+}
+
+/// What becomes of one volume.
+#[derive(Debug)]
+pub struct Choice<'a> {
+    /// Its series.
+    pub series: Series,
     /// The backup that says what the volume was called, and whose it was.
     last: &'a Backup,
-    pub(super) step: Result<Step<'a>, Failure>,
+    /// What to do. A question about it does not hold up the others.
+    pub step: Result<Step<'a>, Question>,
 }
 
-pub(super) enum Step<'a> {
+/// What to do for a volume.
+#[derive(Debug)]
+pub enum Step<'a> {
+    /// Restore this backup.
     Restore(&'a Backup),
     /// An earlier run has restored the backup with this name.
     Keep(&'a str),
@@ -40,57 +63,65 @@ pub(super) enum Step<'a> {
 }
 
 impl<'a> Choice<'a> {
-    pub(super) fn name(&self) -> &'a str {
+    /// The volume's name.
+    pub fn name(&self) -> &'a str {
         &self.last.about.volume.name
     }
 
-    pub(super) fn labels(&self) -> &'a Labels {
+    /// Its labels.
+    pub fn labels(&self) -> &'a Labels {
         &self.last.about.volume.labels
     }
 
-    pub(super) fn claim(&self) -> Option<String> {
+    /// Its claim, as `NAMESPACE/NAME`.
+    pub fn claim(&self) -> Option<String> {
         claim_name(self.labels())
+    }
+
+    /// The label by which a later run knows that the volume was restored from this backup.
+    pub fn label_for(&self, backup: &Backup) -> (String, String) {
+        (RESTORED_FROM.to_owned(), format!("{}/{}", self.series, backup.about.name))
     }
 }
 
 /// A series with backups, and what has become of its volume here.
 #[derive(Clone, Copy)]
-pub(super) struct Candidate<'a> {
-    pub(super) listed: &'a Listed,
-    pub(super) contender: Contender<'a>,
+struct Candidate<'a> {
+    listed: &'a Listed,
+    contender: Contender<'a>,
     last: &'a Backup,
-    pub(super) is_alive: bool,
+    is_alive: bool,
     /// The volume that has its name.
-    pub(super) namesake: Option<&'a Volume>,
+    namesake: Option<&'a Volume>,
 }
 
 impl<'a> Candidate<'a> {
-    pub(super) fn time(&self) -> u64 {
+    fn time(&self) -> u64 {
         self.contender.last.about.created_unix_ms
     }
 
-    pub(super) fn id(&self) -> u64 {
+    fn id(&self) -> u64 {
         self.listed.series.volume.0
     }
 
-    pub(super) fn volume(&self) -> &'a quoin_backup::Volume {
+    fn volume(&self) -> &'a quoin_backup::Volume {
         &self.last.about.volume
     }
 
-    pub(super) fn is_wanted(&self, args: &AllArgs) -> bool {
+    fn is_wanted(&self, wish: &Wish) -> bool {
         let volume = self.volume();
-        volume.name.starts_with(args.prefix.as_deref().unwrap_or(""))
-            && args.namespace.as_ref().is_none_or(|wanted| volume.labels.get(NAMESPACE_LABEL) == Some(wanted))
+        volume.name.starts_with(wish.prefix.as_deref().unwrap_or(""))
+            && wish.namespace.as_ref().is_none_or(|wanted| volume.labels.get(NAMESPACE_LABEL) == Some(wanted))
     }
 
     fn title(&self) -> String {
-        let time = words::time(self.last.about.created_unix_ms).unwrap_or_else(|| "unknown".to_owned());
+        let time = time(self.last.about.created_unix_ms).unwrap_or_else(|| "unknown".to_owned());
         let (name, series, data) = (&self.volume().name, self.listed.series, Size(self.last.data_bytes));
         format!("{name} (series {series}; last backup: {time}, {data})")
     }
 
     /// The name of the backup that an earlier run has restored.
-    pub(super) fn restored(&self) -> Option<&'a str> {
+    fn restored(&self) -> Option<&'a str> {
         let (series, backup) = self.namesake?.labels.get(RESTORED_FROM)?.split_once('/')?;
         (series == self.listed.series.to_string()).then_some(backup)
     }
@@ -100,7 +131,7 @@ impl<'a> Candidate<'a> {
 type Instants<'a> = BTreeMap<u64, Option<&'a Backup>>;
 
 /// Leaves the listing as it was at an earlier time. A backup whose time is unknown may be later.
-pub(super) fn keep_before(listed: &mut Vec<Listed>, unix_ms: u64) {
+fn keep_before(listed: &mut Vec<Listed>, unix_ms: u64) {
     listed.retain_mut(|one| {
         let was_empty = one.backups.is_empty();
         one.backups.retain(|backup| (1..unix_ms).contains(&backup.about.created_unix_ms));
@@ -109,11 +140,7 @@ pub(super) fn keep_before(listed: &mut Vec<Listed>, unix_ms: u64) {
     });
 }
 
-pub(super) fn make<'a>(
-    listed: &'a [Listed],
-    volumes: &'a [Volume],
-    args: &AllArgs,
-) -> Result<Plan<'a>, Failure> {
+fn make<'a>(listed: &'a [Listed], volumes: &'a [Volume], wish: &Wish) -> Result<Plan<'a>, Question> {
     let living =
         || volumes.iter().filter(|volume| !volume.retained && volume.state() != VolumeState::Deleting);
     let by_name: BTreeMap<&str, &Volume> = living().map(|volume| (volume.name.as_str(), volume)).collect();
@@ -126,29 +153,29 @@ pub(super) fn make<'a>(
     };
     let all: Vec<Candidate<'a>> = listed.iter().filter_map(candidate).collect();
     if let Some(series) =
-        args.choose.iter().find(|series| all.iter().all(|one| one.listed.series != **series))
+        wish.choose.iter().find(|series| all.iter().all(|one| one.listed.series != **series))
     {
-        return Err(Failure::not_found(format!("series {series} has no backup to choose"))
-            .hint("`quoin backup list` shows the backups that exist"));
+        return Err(Question::new(Obstacle::NotFound, format!("series {series} has no backup to choose"))
+            .hint(LIST_HINT));
     }
     let families = rivals::families(&all);
-    let cluster = cluster(&families, args)?;
-    let mut warnings = only_elsewhere(&all, cluster, args);
+    let cluster = cluster(&families, wish)?;
+    let mut warnings = only_elsewhere(&all, cluster, wish);
     let mut choices = Vec::new();
     let mut by_cluster = BTreeMap::<ClusterId, Instants<'a>>::new();
     for family in &families {
-        let is_asked_for = |one: &&Candidate<'a>| one.listed.series.cluster == cluster && one.is_wanted(args);
+        let is_asked_for = |one: &&Candidate<'a>| one.listed.series.cluster == cluster && one.is_wanted(wish);
         let Some(own) = family.iter().find(is_asked_for) else { continue };
-        let one = match rivals::decide(family, cluster, listed, args) {
+        let one = match rivals::decide(family, cluster, listed, wish) {
             Ok(one) => one,
-            Err(failure) => {
-                choices.push(Choice { series: own.listed.series, last: own.last, step: Err(failure) });
+            Err(question) => {
+                choices.push(Choice { series: own.listed.series, last: own.last, step: Err(question) });
                 continue;
             }
         };
-        let others = family.iter().filter(|other| other.is_wanted(args));
+        let others = family.iter().filter(|other| other.is_wanted(wish));
         warnings.extend(others.filter_map(|other| left_out(other, &one, cluster)));
-        if !one.is_wanted(args) {
+        if !one.is_wanted(wish) {
             continue;
         }
         // A group may span namespaces, and each of them must get the same instant.
@@ -156,14 +183,14 @@ pub(super) fn make<'a>(
         let instants = by_cluster.entry(home).or_insert_with(|| {
             let mut neighbours = all.clone();
             neighbours.retain(|other| other.listed.series.cluster == home);
-            if args.ignore_groups { Instants::new() } else { instants(&neighbours, args, &mut warnings) }
+            if wish.ignore_groups { Instants::new() } else { instants(&neighbours, wish, &mut warnings) }
         });
-        let step = step(&one, instants, args);
+        let step = step(&one, instants, wish);
         if let Ok(Step::Restore(backup)) = &step {
             warnings.extend(one.contender.promotion_warning());
             warnings.extend(passed_over(&one, backup));
             let was_in_group = one.listed.backups.iter().any(|backup| backup.about.group.is_some());
-            if was_in_group && backup.about.group.is_none() && !args.ignore_groups {
+            if was_in_group && backup.about.group.is_none() && !wish.ignore_groups {
                 let name = &one.volume().name;
                 warnings.push(format!(
                     "{name} has left its group, and may not get the same instant as the others"
@@ -173,30 +200,30 @@ pub(super) fn make<'a>(
         choices.push(Choice { series: one.listed.series, last: one.last, step });
     }
     choices.sort_by_key(Choice::name);
-    if choices.is_empty() { Err(nothing(args)) } else { Ok(Plan { choices, warnings }) }
+    if choices.is_empty() { Err(nothing(wish)) } else { Ok(Plan { choices, warnings }) }
 }
 
-fn nothing(args: &AllArgs) -> Failure {
+fn nothing(wish: &Wish) -> Question {
     let parts = [
-        args.prefix.as_ref().map(|prefix| format!(" whose names begin with `{}`", prefix.escape_debug())),
-        args.namespace.as_ref().map(|name| format!(" in namespace `{}`", name.escape_debug())),
-        args.before.map(|time| format!(" before {time}")),
-        args.from_cluster.map(|cluster| format!(" from cluster {cluster}")),
+        wish.prefix.as_ref().map(|prefix| format!(" whose names begin with `{}`", prefix.escape_debug())),
+        wish.namespace.as_ref().map(|name| format!(" in namespace `{}`", name.escape_debug())),
+        wish.before.map(|time| format!(" before {time}")),
+        wish.from_cluster.map(|cluster| format!(" from cluster {cluster}")),
     ];
     let which: String = parts.into_iter().flatten().collect();
-    Failure::not_found(format!("the repository has no backups of missing volumes{which}"))
+    Question::new(Obstacle::NotFound, format!("the repository has no backups of missing volumes{which}"))
         .hint("`quoin backup list --output json` shows all backups, with their labels")
 }
 
 /// This cluster is a choice too, if it has lost volumes. One whose volumes all live on elsewhere is none.
-fn cluster(families: &[Vec<Candidate<'_>>], args: &AllArgs) -> Result<ClusterId, Failure> {
-    if let Some(cluster) = args.from_cluster {
+fn cluster(families: &[Vec<Candidate<'_>>], wish: &Wish) -> Result<ClusterId, Question> {
+    if let Some(cluster) = wish.from_cluster {
         return Ok(cluster);
     }
     let mut times = BTreeMap::<ClusterId, u64>::new();
     let missing = families.iter().flat_map(|family| {
         rivals::survivors(&Vec::from_iter(
-            family.iter().filter(|one| one.is_wanted(args) && !one.is_alive).copied(),
+            family.iter().filter(|one| one.is_wanted(wish) && !one.is_alive).copied(),
         ))
     });
     for one in missing {
@@ -204,27 +231,27 @@ fn cluster(families: &[Vec<Candidate<'_>>], args: &AllArgs) -> Result<ClusterId,
         *time = one.last.about.created_unix_ms.max(*time);
     }
     if times.len() > 1 {
-        let choice = |(cluster, time): (&ClusterId, &u64)| {
-            format!(
-                "--from-cluster {cluster} (last backup: {})",
-                words::time(*time).as_deref().unwrap_or("unknown")
-            )
+        let choice = |(cluster, last): (&ClusterId, &u64)| {
+            format!("--from-cluster {cluster} (last backup: {})", time(*last).as_deref().unwrap_or("unknown"))
         };
-        return Err(Failure::bad_usage(format!("{} clusters have made such backups", times.len()))
-            .hint(format!("choose one: {}", times.iter().map(choice).collect::<Vec<_>>().join(", or "))));
+        return Err(Question::new(
+            Obstacle::Ambiguous,
+            format!("{} clusters have made such backups", times.len()),
+        )
+        .hint(format!("choose one: {}", times.iter().map(choice).collect::<Vec<_>>().join(", or "))));
     }
-    times.into_keys().next().ok_or_else(|| nothing(args))
+    times.into_keys().next().ok_or_else(|| nothing(wish))
 }
 
 /// Warns of missing volumes that only other clusters have backed up, for example because the chosen one was lost while it
 /// was still restoring them.
-fn only_elsewhere(all: &[Candidate<'_>], cluster: ClusterId, args: &AllArgs) -> Vec<String> {
+fn only_elsewhere(all: &[Candidate<'_>], cluster: ClusterId, wish: &Wish) -> Vec<String> {
     let identity =
         |one: &Candidate<'_>| claim_name(&one.volume().labels).unwrap_or_else(|| one.volume().name.clone());
     let (own, others): (Vec<_>, Vec<_>) = all.iter().partition(|one| one.listed.series.cluster == cluster);
     let known: BTreeSet<String> = own.into_iter().map(identity).collect();
     let missing = others.into_iter().filter(|one| {
-        one.is_wanted(args) && !one.is_alive && one.namesake.is_none() && !known.contains(&identity(one))
+        one.is_wanted(wish) && !one.is_alive && one.namesake.is_none() && !known.contains(&identity(one))
     });
     missing.map(|one| format!("{} is left out: it is from another cluster", one.title())).collect()
 }
@@ -242,7 +269,7 @@ fn left_out(other: &Candidate<'_>, chosen: &Candidate<'_>, cluster: ClusterId) -
 }
 
 /// A policy's group has the members of its last run. A volume that is in several stays with the one that ran last.
-fn instants<'a>(all: &[Candidate<'a>], args: &AllArgs, warnings: &mut Vec<String>) -> Instants<'a> {
+fn instants<'a>(all: &[Candidate<'a>], wish: &Wish, warnings: &mut Vec<String>) -> Instants<'a> {
     let backups = all.iter().flat_map(|one| &one.listed.backups);
     let mut runs: Vec<_> = backups.filter_map(|one| Some((&one.about, one.about.group.as_ref()?))).collect();
     runs.sort_by_key(|(about, group)| Reverse((about.created_unix_ms, group.id)));
@@ -254,7 +281,7 @@ fn instants<'a>(all: &[Candidate<'a>], args: &AllArgs, warnings: &mut Vec<String
             group.volumes.contains(&one.id()) && one.listed.backups.iter().any(is_of_run)
         };
         let mut members: Vec<&Candidate<'a>> = all.iter().filter(has_run).collect();
-        if members.len() < group.volumes.len() && members.iter().any(|one| one.is_wanted(args)) {
+        if members.len() < group.volumes.len() && members.iter().any(|one| one.is_wanted(wish)) {
             let policy = about.policy.as_deref().unwrap_or_default();
             warnings.push(format!("policy {policy} has not backed up all volumes of its group"));
         }
@@ -265,7 +292,7 @@ fn instants<'a>(all: &[Candidate<'a>], args: &AllArgs, warnings: &mut Vec<String
             let Some(name) = one.restored() else { return backups };
             backups.iter().rfind(|backup| backup.about.name == name).map_or(&[], std::slice::from_ref)
         };
-        let together = newest_together(&Vec::from_iter(members.iter().map(usable)));
+        let together = common_backups(&Vec::from_iter(members.iter().map(usable)));
         for (place, one) in members.iter().enumerate() {
             instants.insert(one.id(), together.as_ref().map(|backups| backups[place]));
         }
@@ -273,7 +300,7 @@ fn instants<'a>(all: &[Candidate<'a>], args: &AllArgs, warnings: &mut Vec<String
     instants
 }
 
-fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, args: &AllArgs) -> Result<Step<'a>, Failure> {
+fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, wish: &Wish) -> Result<Step<'a>, Question> {
     let name = &one.volume().name;
     if one.is_alive {
         return Ok(Step::Leave);
@@ -282,26 +309,30 @@ fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, args: &AllArgs) -> Res
         return Ok(Step::Keep(backup));
     }
     if one.namesake.is_some() {
-        return Err(Failure::failed(format!("another volume is named {name}"))
+        return Err(Question::new(Obstacle::Other, format!("another volume is named {name}"))
             .hint("rename or delete it, or restore into it with --in-place"));
     }
     let own = newest(&one.listed.backups).ok_or_else(|| {
-        Failure::failed(format!("all backups of {name} are damaged")).hint(format!(
+        Question::new(Obstacle::Other, format!("all backups of {name} are damaged")).hint(format!(
             "`quoin backup restore {name}@latest --to {name} --allow-incomplete` restores what is left"
         ))
     })?;
     let backup = instants.get(&one.id()).copied().unwrap_or(Some(own));
     let backup = backup.ok_or_else(|| {
-        Failure::failed(format!("{name} and the others of its group have no backup of the same instant"))
-            .hint("--ignore-groups uses the newest backup of each")
+        Question::new(
+            Obstacle::Group,
+            format!("{name} and the others of its group have no backup of the same instant"),
+        )
+        .hint("--ignore-groups uses the newest backup of each")
     })?;
-    if own.about.created_unix_ms.saturating_sub(backup.about.created_unix_ms) > GROUP_LAG_MAX_MS
-        && !args.keep_groups
+    if own.about.created_unix_ms.saturating_sub(backup.about.created_unix_ms) > SETBACK_MS_MAX
+        && !wish.keep_groups
     {
         let (old, new) = (&backup.about.name, &own.about.name);
-        return Err(Failure::failed(format!(
-            "{name}@{old}, of its group, is more than a day older than {name}@{new}"
-        ))
+        return Err(Question::new(
+            Obstacle::Group,
+            format!("{name}@{old}, of its group, is more than a day older than {name}@{new}"),
+        )
         .hint("choose with --keep-groups or --ignore-groups"));
     }
     Ok(Step::Restore(backup))
@@ -318,4 +349,4 @@ fn passed_over(one: &Candidate<'_>, chosen: &Backup) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

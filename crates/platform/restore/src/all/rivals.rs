@@ -1,13 +1,11 @@
 //! Chooses among the volumes that have had the same name or the same claim. [`current`] says which of them live on; this
 //! adds what the flags say, and what is in this cluster already.
 
-use super::AllArgs;
-use super::plan::Candidate;
-use crate::command::backup::lookup::{offer, outdated};
-use crate::command::csi::objects::{claim_name, last_of_each_claim};
-use crate::failure::Failure;
+use super::{Candidate, Wish};
+use crate::claims::{claim_name, last_of_each_claim};
+use crate::listing::{offer, outdated};
+use crate::{ClaimRecord, Obstacle, Question};
 use quoin_api::v1::Ancestor;
-use quoin_csi::ClaimRecord;
 use quoin_mover::Listed;
 use quoin_mover::current::current;
 use quoin_types::ClusterId;
@@ -72,10 +70,10 @@ pub(super) fn decide<'a>(
     family: &[Candidate<'a>],
     cluster: ClusterId,
     listed: &[Listed],
-    args: &AllArgs,
-) -> Result<Candidate<'a>, Failure> {
+    wish: &Wish,
+) -> Result<Candidate<'a>, Question> {
     let mut left = family.to_vec();
-    left.retain(|one| args.choose.contains(&one.listed.series));
+    left.retain(|one| wish.choose.contains(&one.listed.series));
     if !left.is_empty() {
         return only(&left);
     }
@@ -85,16 +83,16 @@ pub(super) fn decide<'a>(
         return Ok(*one);
     }
     left = survivors(&related);
-    prefer(&mut left, |one| one.is_wanted(args));
+    prefer(&mut left, |one| one.is_wanted(wish));
     // None of the others could have its name back.
     if left.iter().all(|one| one.namesake.is_some()) {
         prefer(&mut left, |one| one.is_alive);
     }
-    if args.prefer_last {
+    if wish.prefer_last {
         prefer(&mut left, |one| one.listed.series.cluster == cluster);
     }
     // Ids and the numbers of jobs mean nothing across clusters.
-    if (args.prefer_last && left.iter().all(|one| one.listed.series.cluster == cluster))
+    if (wish.prefer_last && left.iter().all(|one| one.listed.series.cluster == cluster))
         || left.iter().all(|one| one.is_alive)
     {
         left.sort_by_key(|one| one.contender.last.id.number);
@@ -109,7 +107,7 @@ pub(super) fn decide<'a>(
     }
 }
 
-fn only<'a>(left: &[Candidate<'a>]) -> Result<Candidate<'a>, Failure> {
+fn only<'a>(left: &[Candidate<'a>]) -> Result<Candidate<'a>, Question> {
     if let [one] = left {
         return Ok(*one);
     }
@@ -118,6 +116,6 @@ fn only<'a>(left: &[Candidate<'a>]) -> Result<Candidate<'a>, Failure> {
         None => format!("the name {}", left.first().map_or("", |one| one.contender.name())),
     };
     let choices = offer("--choose", left.iter().map(|one| one.contender));
-    Err(Failure::bad_usage(format!("{} volumes have had {what}", left.len()))
+    Err(Question::new(Obstacle::Ambiguous, format!("{} volumes have had {what}", left.len()))
         .hint(format!("add {choices}; --before TIME or --prefer-last chooses for all volumes")))
 }
