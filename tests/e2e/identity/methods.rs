@@ -43,7 +43,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         "RenameCluster ForgetSource DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
          SalvageVolume VerifyVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
-         ConvertToStandby PromoteStandbys DemoteVolume UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
+         ConvertToStandby PromoteStandbys DemoteVolume WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
          ClearDiskErrors PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager",
     ),
     (&[StorageNode], "Agent", "RegisterNode NodeHeartbeat WatchReplicas ReportReplicas"),

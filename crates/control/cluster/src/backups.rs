@@ -7,7 +7,7 @@ use crate::policy::Keep;
 use crate::recovery::JUMP;
 use crate::restores::{PinTask, UnclaimedPin, UnpinTask};
 use crate::series::{Origin, Record};
-use crate::standbys::AnnounceTask;
+use crate::standbys::{AnnounceTask, Withdrawal};
 use crate::state::State;
 use quoin_api::v1;
 use quoin_types::{ClusterId, InstanceId, SnapshotId, VolumeId};
@@ -48,6 +48,8 @@ pub enum Task {
         origin: Option<Origin>,
         /// Whether the volume admits no more clients.
         is_final: bool,
+        /// Set if it undoes a demotion. Since format 8.
+        withdrawal: Option<Withdrawal>,
     },
     /// It writes a head without a backup.
     Delete {
@@ -91,6 +93,7 @@ impl Task {
             Self::Pin(_) => v1::BackupTaskKind::Pin,
             Self::Unpin(_) => v1::BackupTaskKind::Unpin,
             Self::Announce(_) => v1::BackupTaskKind::Announce,
+            Self::BackUp { withdrawal: Some(_), .. } => v1::BackupTaskKind::Withdrawal,
             Self::BackUp { .. } => v1::BackupTaskKind::BackUp,
             Self::Delete { .. } => v1::BackupTaskKind::Delete,
             Self::Prune { .. } => v1::BackupTaskKind::Prune,
@@ -105,6 +108,11 @@ impl Task {
     /// Whether it only writes or removes a pin or a notice. That leaves the heads alone, so it waits for no other job.
     pub fn is_about_pin(&self) -> bool {
         matches!(self, Self::Pin(_) | Self::Unpin(_) | Self::Announce(_))
+    }
+
+    /// Whether it is a backup that undoes a demotion.
+    pub fn is_withdrawal(&self) -> bool {
+        matches!(self, Self::BackUp { withdrawal: Some(_), .. })
     }
 
     /// The snapshot that it needs.
@@ -342,11 +350,12 @@ impl Codec<Option<v1::BackupTask>> for Task {
             Self::Pin(task) => Kind::Pin(task.to_message()),
             Self::Unpin(task) => Kind::Unpin(task.to_message()),
             Self::Announce(task) => Kind::Announce(task.to_message()),
-            Self::BackUp { name, snapshot, origin, is_final } => Kind::BackUp(v1::BackUpTask {
+            Self::BackUp { name, snapshot, origin, is_final, withdrawal } => Kind::BackUp(v1::BackUpTask {
                 name,
                 snapshot: snapshot.0,
                 origin: origin.to_message(),
                 is_final,
+                withdrawal: withdrawal.to_message(),
             }),
             Self::Delete { name } => Kind::Delete(v1::DeleteBackupTask { name }),
             Self::Prune { policy, keep } => Kind::Prune(v1::PruneTask { policy, keep: keep.to_message() }),
@@ -372,6 +381,7 @@ impl Codec<Option<v1::BackupTask>> for Task {
                 snapshot: SnapshotId(task.snapshot),
                 origin: Codec::from_message(task.origin)?,
                 is_final: task.is_final,
+                withdrawal: Codec::from_message(task.withdrawal)?,
             },
             Kind::Delete(task) => Self::Delete { name: task.name },
             Kind::Prune(task) => Self::Prune { policy: task.policy, keep: Codec::from_message(task.keep)? },

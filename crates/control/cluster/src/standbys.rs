@@ -105,8 +105,15 @@ impl Standby {
 /// Why a volume that is no standby admits no clients.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Demotion {
-    /// The names of the repositories that were sent a final backup.
+    /// The names of the repositories that were sent a final backup, which was not withdrawn since.
     pub repositories: BTreeSet<String>,
+}
+
+/// B8: makes a backup take the place of a final one. Its job fails if a standby was promoted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Withdrawal {
+    /// The volume's, when the job began.
+    pub dismissed_notices: Vec<u64>,
 }
 
 /// Writes the notice that a standby was promoted (rule B9).
@@ -219,4 +226,5 @@ codec!(Point <=> v1::StandbyPoint {
 });
 codec!(Standby <=> v1::Standby { series, reached, earlier, round, is_exact, keeps_mark, notice });
 codec!(Demotion <=> v1::Demotion { repositories });
+codec!(Withdrawal <=> v1::Withdrawal { dismissed_notices });
 codec!(AnnounceTask <=> v1::AnnounceTask { backup, notice, volume_id, volume, created_unix_ms, is_planned });

@@ -2,7 +2,7 @@
 
 use crate::pins::{head_of, id_of, series_of};
 use quoin_api::v1;
-use quoin_backup::{Backup, Error, JobId, KeyState, Notice, NoticeId, Repository, Series};
+use quoin_backup::{Backup, Error, JobId, KeyState, Notice, NoticeId, Outcome, Repository, Series};
 use quoin_types::limits::GROUPED_MAX;
 use quoin_types::{ClusterId, VolumeId, hex};
 use std::collections::BTreeSet;
@@ -80,11 +80,56 @@ async fn check_final(repository: &Repository, series: Series, own: NoticeId) -> 
             "the final backup is no longer the last, so the volume at the other site may be in use again";
         return Err(Error::Refused(text.to_owned()));
     }
-    let notices = quoin_backup::notices(repository).await?.remove(&series).unwrap_or_default();
+    let notices = notices_in(repository, series).await?;
     if notices.into_iter().any(|id| is_rival(id, own.backup, promotion(own))) {
         return Err(Error::Refused("another standby was promoted to the final backup".to_owned()));
     }
     Ok(())
+}
+
+/// The notices of a series. One counts as absent only if two listings in a row lack it.
+async fn notices_in(repository: &Repository, series: Series) -> Result<Vec<NoticeId>, Error> {
+    let mut all = Vec::new();
+    for _ in 0..2 {
+        all.extend(quoin_backup::notices(repository).await?.remove(&series).unwrap_or_default());
+    }
+    Ok(all)
+}
+
+/// B8: makes a backup that is not final, and then looks for notices. A planned promotion writes its notice, and then looks
+/// for such a backup, so one of the two sees the other.
+pub(crate) async fn withdraw(
+    repository: &Repository,
+    series: Series,
+    terms: &v1::Withdrawal,
+    back_up: impl Future<Output = Result<Outcome, Error>>,
+) -> Result<Outcome, Error> {
+    // Only the second look counts. Without the first, a series that has moved would seem to have gone on by itself (B10).
+    check_not_promoted(repository, series, terms).await?;
+    let outcome = back_up.await?;
+    if let Outcome::Complete(_) = outcome {
+        // Managers that were recovered from an earlier state may not know of a later demotion.
+        let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
+        if latest(&backups).is_none_or(|last| last.about.is_final) {
+            return Err(Error::Refused(
+                "the volume stays demoted, because its newest backup is still final".to_owned(),
+            ));
+        }
+        check_not_promoted(repository, series, terms).await?;
+    }
+    Ok(outcome)
+}
+
+async fn check_not_promoted(
+    repository: &Repository,
+    series: Series,
+    terms: &v1::Withdrawal,
+) -> Result<(), Error> {
+    let notices = summary(notices_in(repository, series).await?);
+    if notices == 0 || terms.dismissed_notices.contains(&notices) {
+        return Ok(());
+    }
+    Err(Error::Refused("the volume stays demoted, because a standby was promoted".to_owned()))
 }
 
 /// Looks up what an order asks for.

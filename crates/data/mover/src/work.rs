@@ -9,7 +9,7 @@ use quoin_backup::{
 use quoin_types::{ClusterId, SnapshotId, VolumeId, hex};
 
 /// The tasks that this version can do.
-pub(crate) const KINDS: [v1::BackupTaskKind; 12] = [
+pub(crate) const KINDS: [v1::BackupTaskKind; 13] = [
     v1::BackupTaskKind::BackUp,
     v1::BackupTaskKind::Delete,
     v1::BackupTaskKind::Prune,
@@ -22,6 +22,7 @@ pub(crate) const KINDS: [v1::BackupTaskKind; 12] = [
     v1::BackupTaskKind::WithoutPin,
     v1::BackupTaskKind::Unpin,
     v1::BackupTaskKind::Announce,
+    v1::BackupTaskKind::Withdrawal,
 ];
 
 const HEAD_HINT: &str = "check that `url` has not changed; then restore that object from the bucket's versions, or run \
@@ -39,7 +40,7 @@ enum Task {
     Pin(Box<v1::PinTask>),
     Unpin(Box<v1::UnpinTask>),
     Announce(Box<v1::AnnounceTask>),
-    BackUp(Box<BackUp>),
+    BackUp(Box<BackUp>, Option<v1::Withdrawal>),
     Delete(String),
     Upkeep(Upkeep),
 }
@@ -68,7 +69,7 @@ impl Work {
             Kind::Pin(task) => Task::Pin(Box::new(task)),
             Kind::Unpin(task) => Task::Unpin(Box::new(task)),
             Kind::Announce(task) => Task::Announce(Box::new(task)),
-            Kind::BackUp(v1::BackUpTask { name, snapshot, origin, is_final }) => {
+            Kind::BackUp(v1::BackUpTask { name, snapshot, origin, is_final, withdrawal }) => {
                 let v1::BackupSubject { history, created_unix_ms, settings, labels } = message.subject?;
                 let volume = Volume { name: message.volume, settings, labels, data_key: None };
                 let policy = origin.as_ref().map(|origin| origin.policy.clone());
@@ -77,7 +78,7 @@ impl Work {
                     .map(|origin| Group { id: origin.group, volumes: origin.volumes });
                 let about = Description { name, created_unix_ms, policy, group, is_final, volume };
                 let (snapshot, history) = (SnapshotId(snapshot), hex::encode(&history));
-                Task::BackUp(Box::new(BackUp { snapshot, history, about }))
+                Task::BackUp(Box::new(BackUp { snapshot, history, about }), withdrawal)
             }
             Kind::Delete(task) => Task::Delete(task.name),
             Kind::Prune(task) => Task::Upkeep(Upkeep::prune(task)?),
@@ -113,7 +114,13 @@ impl Work {
                 return without_head(written.await.map(|()| None));
             }
             Task::Unpin(task) => return without_head(pins::unpin(repository, *task).await.map(|()| None)),
-            Task::BackUp(what) => back_up(order, *what).await.map(|outcome| match outcome {
+            Task::BackUp(what, withdrawal) => match withdrawal {
+                Some(terms) => {
+                    standbys::withdraw(repository, order.series, &terms, back_up(order, *what)).await
+                }
+                None => back_up(order, *what).await,
+            }
+            .map(|outcome| match outcome {
                 Outcome::Complete(_) => AttemptEnd::Done,
                 Outcome::Partial => AttemptEnd::Partial,
             }),

@@ -120,6 +120,7 @@ macro_rules! requests {
                 list_standbys ListStandbys(v1::ListStandbysRequest) -> v1::ListStandbysReply = standbys::list, Viewers, Reads;
                 promote_standbys PromoteStandbys(v1::PromoteStandbysRequest) -> v1::PromoteStandbysReply = standbys::promote, Admins, Changes;
                 demote_volume DemoteVolume(v1::DemoteVolumeRequest) -> v1::BackupJobStatus = standbys::demote, Admins, Changes;
+                withdraw_demotion WithdrawDemotion(v1::WithdrawDemotionRequest) -> v1::BackupJobStatus = standbys::withdraw_demotion, Admins, Changes;
                 undo_demotion UndoDemotion(v1::UndoDemotionRequest) -> v1::Volume = standbys::undo_demotion, Admins, Changes;
                 dismiss_notices DismissNotices(v1::DismissNoticesRequest) -> v1::Volume = standbys::dismiss, Admins, Changes;
 

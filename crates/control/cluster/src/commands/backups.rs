@@ -1,6 +1,6 @@
 //! Jobs in repositories of backups: begun, given to movers, and ended (rules B1, B5).
 
-use super::{BeginSnapshot, Outcome, series, usable};
+use super::{BeginSnapshot, Outcome, demotion, series, usable};
 use crate::backups::{Attempt, FAILURES_MAX, Head, JOBS_MAX, Job, JobStage, RepositoryId, Series, Task};
 use crate::codec::{Codec, CodecError, codec};
 use crate::restores::{PinnedBackup, UnclaimedPin};
@@ -64,7 +64,7 @@ impl BeginBackup {
             series,
             &self.repository,
             &volume_name,
-            Task::BackUp { name, snapshot, origin: None, is_final: false },
+            Task::BackUp { name, snapshot, origin: None, is_final: false, withdrawal: None },
         ))
     }
 }
@@ -347,4 +347,7 @@ fn end(state: &mut State, id: u64, stage: JobStage) {
         }
     };
     state.record(kind, &job.volume, format!("{} {what}", job.title()));
+    if stage == JobStage::Done && job.task.is_withdrawal() {
+        demotion::note_withdrawal(state, &job);
+    }
 }

@@ -1,16 +1,16 @@
-//! Moves a volume between sites: demotes it at one, and promotes its standby at the other (rules B8, B9).
+//! Promotes standbys (rules B8, B9).
 
+use super::Outcome;
 use super::rollback::check_may_roll_back;
 use super::standbys::{begin_round, check_round, roll_back, settle_round};
-use super::{AbandonBackupJob, BeginBackup, Outcome, check_epoch, check_unpublished};
-use crate::backups::{Head, JobStage, RepositoryId, Task};
+use crate::backups::{Head, JobStage, Task};
 use crate::codec::codec;
 use crate::restores::{BackupRef, UnclaimedPin};
 use crate::rules::ROLLBACK_VOLUMES_MAX;
 use crate::standbys::AnnounceTask;
 use crate::{Refusal, State};
 use quoin_api::v1;
-use quoin_types::{Epoch, SnapshotId, VolumeId};
+use quoin_types::{SnapshotId, VolumeId};
 use std::collections::BTreeSet;
 
 /// A standby, and the backup that its clients get.
@@ -146,107 +146,5 @@ impl State {
     /// Begins the job that writes the notice of a forced promotion. That is never refused, because nothing may hold one up.
     pub(super) fn announce(&mut self, task: AnnounceTask) {
         self.begin_for(&task.backup.clone(), Task::Announce(Box::new(task)));
-    }
-}
-
-/// Takes a volume from its clients, and begins its final backup. Repeating it makes another one.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Demote {
-    /// The volume.
-    pub volume: VolumeId,
-    /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
-    pub expected_epoch: Epoch,
-    /// The repository.
-    pub repository_id: RepositoryId,
-    /// Its name.
-    pub repository: String,
-}
-
-codec!(Demote <=> v1::DemoteCommand { volume, expected_epoch, repository_id, repository });
-
-impl Demote {
-    /// Checks what the backup does not check itself.
-    pub fn check(&self, state: &State) -> Result<(), Refusal> {
-        let volume = state.living(self.volume)?;
-        let name = volume.name.clone();
-        check_epoch(volume, self.expected_epoch)?;
-        check_unpublished(volume)?;
-        if volume.standby.is_some() {
-            Err(Refusal::Standby(name))
-        } else if volume.is_taking() {
-            Err(Refusal::SnapshotInProgress(name))
-        } else {
-            Ok(())
-        }
-    }
-
-    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        self.check(state)?;
-        let Self { volume, repository_id, repository, .. } = self.clone();
-        let backup = BeginBackup { repository_id, repository, volume, snapshot: None, name: String::new() };
-        let outcome = backup.apply(state)?;
-        let job = state.backups.last_job;
-        let task = state.backups.pending_mut(job).map(|job| &mut job.task);
-        let Some(Task::BackUp { snapshot, is_final, .. }) = task else { unreachable!("it was just begun") };
-        *is_final = true;
-        let snapshot = *snapshot;
-        state.change_volume(volume, |volume| {
-            // B8: a steward takes it, in an epoch that shuts out all who could still write.
-            volume.snapshot_mut(snapshot).expect("it was just begun").epoch = None;
-            volume.shut_out();
-            volume.successor = None;
-            volume.demotion.get_or_insert_default().repositories.insert(self.repository.clone());
-        });
-        let name = state.volumes[&volume].name.clone();
-        state.record("volume_demoted", &name, format!("volume {name} was demoted, and admits no clients"));
-        Ok(outcome)
-    }
-}
-
-/// Admits clients to a demoted volume again.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct UndoDemotion {
-    /// The volume.
-    pub volume: VolumeId,
-}
-
-codec!(UndoDemotion <=> v1::UndoDemotionCommand { volume });
-
-impl UndoDemotion {
-    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let volume = state.living(self.volume)?;
-        let name = volume.name.clone();
-        if volume.demotion.is_none() {
-            return Err(Refusal::NotDemoted(name));
-        }
-        let own = state.backups.pending().filter(|job| job.volume_id == self.volume);
-        let finals = own.filter(|job| matches!(job.task, Task::BackUp { is_final: true, .. }));
-        for job in finals.map(|job| job.id).collect::<Vec<_>>() {
-            AbandonBackupJob { job, trouble: String::new(), hint: String::new() }.apply(state)?;
-        }
-        state.change_volume(self.volume, |volume| volume.demotion = None);
-        state.record("volume_demotion_undone", &name, format!("volume {name} admits clients again"));
-        Ok(Outcome::Volume(self.volume))
-    }
-}
-
-/// Records that an operator has dealt with the promotions of a volume's standbys.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DismissNotices {
-    /// The volume.
-    pub volume: VolumeId,
-    /// What a mover reports about its notices in one repository. Every further promotion changes that.
-    pub notices: u64,
-}
-
-codec!(DismissNotices <=> v1::DismissNoticesCommand { volume, notices });
-
-impl DismissNotices {
-    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let name = state.living(self.volume)?.name.clone();
-        state.change_volume(self.volume, |volume| volume.dismiss(self.notices));
-        let text = format!("an operator dismissed the notice that a standby of volume {name} was promoted");
-        state.record("promotion_dismissed", &name, text);
-        Ok(Outcome::Volume(self.volume))
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn back_up_awaited(
     let Some((id, repository)) = take_awaited(state, &policy, volume) else { return };
     let origin =
         Origin { policy: policy.clone(), group: group.map(|group| group.id), volumes: members.to_vec() };
-    let task = Task::BackUp { name, snapshot, origin: Some(origin), is_final: false };
+    let task = Task::BackUp { name, snapshot, origin: Some(origin), is_final: false, withdrawal: None };
     begin(state, (id, volume), &repository, &volume_name, task);
     let job = state.backups.last_job;
     record(state, (id, volume), &repository, &volume_name).runs.entry(policy).or_default().job = job;

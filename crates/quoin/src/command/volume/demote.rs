@@ -3,12 +3,15 @@
 use super::lookup;
 use crate::client::{Client, Cluster};
 use crate::command::backup::jobs::Job;
-use crate::command::standby::notices::{last_promotion, own_series, summary};
+use crate::command::standby::notices::{own_series, summary};
 use crate::command::wait::NoWaitArgs;
 use crate::failure::{Failure, Kind};
 use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::{self, Volume};
+use quoin_restore::listing::last_promotion;
+use quoin_rpc::Refusal;
+use tonic::{Code, Status};
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoteArgs {
@@ -55,30 +58,53 @@ pub(crate) async fn run(client: &Client, args: DemoteArgs) -> Result<Report, Fai
 
 async fn undo(client: &Client, volume: &Volume, force: bool) -> Result<Report, Failure> {
     let name = &volume.name;
-    for repository in volume.demotion.iter().filter(|_| !force).flat_map(|demotion| &demotion.repositories) {
-        withdraw_final_backup(client, volume, repository).await?;
+    let repositories =
+        volume.demotion.as_ref().filter(|_| !force).map_or(&[][..], |demotion| &demotion.repositories);
+    let mut needs_undo = repositories.is_empty();
+    for repository in repositories {
+        // The job would fail, too, but without naming the standby.
+        check_not_promoted(client, volume, repository).await?;
+        let request = v1::WithdrawDemotionRequest { volume: name.clone(), repository: repository.clone() };
+        match client.ask(Cluster::withdraw_demotion, request).await {
+            Err(status) if is_too_old(&status) => {
+                withdraw_by_hand(client, volume, repository).await?;
+                needs_undo = true;
+            }
+            begun => drop(Job::from(begun?).wait(client).await?),
+        }
     }
-    let volume = client.ask(Cluster::undo_demotion, v1::UndoDemotionRequest { volume: name.clone() }).await?;
+    let volume = match needs_undo {
+        true => client.ask(Cluster::undo_demotion, v1::UndoDemotionRequest { volume: name.clone() }).await?,
+        false => lookup::get(client, name).await?,
+    };
+    if volume.demotion.is_some() || volume.standby.is_some() {
+        return Err(Failure::failed(format!("meanwhile, {name} was demoted again or made a standby"))
+            .hint("`quoin events` shows by whom"));
+    }
     let advice =
         if force { "Back it up soon: until then, its newest backup may count as final.\n" } else { "" };
     Ok(Report::new(format!("{name} admits clients again\n{advice}"), json::Volume::from(&volume)))
 }
 
-/// B8: makes a backup that is not final, and then looks for notices. A planned promotion writes its notice, and then looks
-/// for such a backup, so one of the two sees the other.
-async fn withdraw_final_backup(client: &Client, volume: &Volume, repository: &str) -> Result<(), Failure> {
-    let check = async || {
-        let listed = own_series(client, Some(repository), volume).await?;
-        let news = listed.filter(|listed| !volume.dismissed_notices.contains(&summary(listed)));
-        match news.and_then(|listed| last_promotion(&listed, |_| true)) {
-            None => Ok(()),
-            Some(promotion) => Err(Failure::failed(format!("{} stays demoted: {promotion}", volume.name))
-                .hint("fail back with `quoin standby create --in-place`; if that volume is not in use, run `quoin standby dismiss` first")),
-        }
-    };
-    check().await?;
+fn is_too_old(status: &Status) -> bool {
+    status.code() == Code::Unimplemented
+        || matches!(Refusal::from(status).code.as_str(), "manager_too_old" | "mover_too_old")
+}
+
+/// B8: the steps of that job, for managers and movers up to version 0.4.0.
+async fn withdraw_by_hand(client: &Client, volume: &Volume, repository: &str) -> Result<(), Failure> {
     let of = Some(v1::SnapshotRef { volume_name: volume.name.clone(), ..Default::default() });
     let request = v1::CreateBackupRequest { of, repository: repository.to_owned(), ..Default::default() };
     Job::from(client.ask(Cluster::create_backup, request).await?).wait(client).await?;
-    check().await
+    check_not_promoted(client, volume, repository).await
+}
+
+async fn check_not_promoted(client: &Client, volume: &Volume, repository: &str) -> Result<(), Failure> {
+    let listed = own_series(client, Some(repository), volume).await?;
+    let news = listed.filter(|listed| !volume.dismissed_notices.contains(&summary(listed)));
+    match news.and_then(|listed| last_promotion(&listed, |_| true)) {
+        None => Ok(()),
+        Some(promotion) => Err(Failure::failed(format!("{} stays demoted: {promotion}", volume.name))
+            .hint("fail back with `quoin standby create --in-place`; if that volume is not in use, run `quoin standby dismiss` first")),
+    }
 }

@@ -101,6 +101,20 @@ pub(super) fn with_repository<R>(
     }
 }
 
+/// Refuses a request whose job no mover of a repository could do.
+pub(super) fn check_movers_know(
+    kind: v1::BackupTaskKind,
+    action: &str,
+    (id, name): (RepositoryId, &str),
+    cx: &Context<'_>,
+) -> Result<(), Refused> {
+    if cx.live.online_movers().any(|(_, mover)| mover.has_open(id) && mover.kinds.contains(&kind)) {
+        return Ok(());
+    }
+    let message = format!("the movers of repository {name} are too old to {action}");
+    Err(Refused::precondition("mover_too_old", message, "upgrade one of them"))
+}
+
 pub(super) fn show(outcome: Outcome, cx: &Context<'_>) -> Result<v1::BackupJobStatus, Refused> {
     if let Outcome::BackupJob(id) = outcome { status(id, cx.view()) } else { Err(other_request()) }
 }

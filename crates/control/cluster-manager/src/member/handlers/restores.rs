@@ -3,7 +3,7 @@
 //! A restore takes two commands: one for the job that pins the backup, and one that claims the pin. Only the second has
 //! the request's id. A request that is repeated finds the job or the pin by the backup and the volume that it is for.
 
-use super::backups::{check_names, show};
+use super::backups::{check_movers_know, check_names, show};
 use super::clones::check_upgraded;
 use super::lookup::volume_of;
 use super::restore_plan::{describe, plan};
@@ -185,13 +185,12 @@ fn owner(volume: &str, cx: &Context<'_>) -> String {
 /// An older mover would try to write the pin all the same.
 fn check_knows_no_pin(backup: &BackupRef, cx: &Context<'_>) -> Result<(), Refused> {
     cx.require(Format::V7)?;
-    let mut movers = cx.live.online_movers().filter(|(_, mover)| mover.has_open(backup.repository_id));
-    if movers.any(|(_, mover)| mover.kinds.contains(&v1::BackupTaskKind::WithoutPin)) {
-        return Ok(());
-    }
-    let message =
-        format!("the movers of repository {} are too old to restore without a pin", backup.repository);
-    Err(Refused::precondition("mover_too_old", message, "upgrade one of them"))
+    check_movers_know(
+        v1::BackupTaskKind::WithoutPin,
+        "restore without a pin",
+        (backup.repository_id, &backup.repository),
+        cx,
+    )
 }
 
 /// What the mover has found that stands in the way of a restore.

@@ -1,7 +1,7 @@
 //! Requests to create and promote standbys, and to demote volumes (rules B6 to B9). Like restores, those that need a pin
 //! take several commands, of which only the last has the request's id.
 
-use super::backups::{show, with_repository};
+use super::backups::{check_movers_know, show, with_repository};
 use super::clones::{check_upgraded, has_gateway};
 use super::lookup::{changed_volume, until_unused};
 use super::restores::{self, await_job, check_awaited_job, pinned, until_checked};
@@ -13,7 +13,7 @@ use quoin_cluster::backups::{Head, Task};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
     BeginBackupJob, BeginRound, CreateStandby, Demote, DismissNotices, GrowStandby, Promote, PromoteTarget,
-    UndoDemotion,
+    UndoDemotion, WithdrawDemotion,
 };
 use quoin_cluster::standbys::AnnounceTask;
 use quoin_cluster::{Command, Outcome, Refusal, Volume};
@@ -237,6 +237,25 @@ pub(crate) fn demote(request: &v1::DemoteVolumeRequest, cx: &mut Context<'_>) ->
     };
     cx.changed.extend(cx.state.volume_named(&request.volume).map(|volume| volume.id));
     change_in_steps(plan, show, cx)
+}
+
+pub(crate) fn withdraw_demotion(
+    request: &v1::WithdrawDemotionRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::BackupJobStatus> {
+    let plan = |cx: &mut Context<'_>| {
+        let volume = cx.state.volume_called(&request.volume)?;
+        check_memory(&[volume], cx)?;
+        let step = with_repository(&request.repository, cx, |repository_id, found| {
+            Step::propose(WithdrawDemotion { volume: volume.id, repository_id, repository: found.name })
+        })?;
+        if let Step::Propose(Command::WithdrawDemotion(command)) = &step {
+            let repository = (command.repository_id, command.repository.as_str());
+            check_movers_know(v1::BackupTaskKind::Withdrawal, "withdraw a demotion", repository, cx)?;
+        }
+        Ok(step)
+    };
+    cx.change(plan, show)
 }
 
 pub(crate) fn undo_demotion(request: &v1::UndoDemotionRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
