@@ -3,7 +3,7 @@
 //! Each manager keeps the claims in its own memory, because alerts matter most while there is no leader. If managers
 //! disagree or forget, an alert is at worst sent twice.
 
-use crate::member::Refused;
+use crate::refused::Refused;
 use quoin_api::v1::{AlertNote, ClaimAlertsReply, ClaimAlertsRequest};
 use quoin_types::Moment;
 use std::collections::BTreeMap;

@@ -39,7 +39,7 @@ impl Leader {
     }
 
     pub(crate) fn view<'a>(&'a self, state: &'a State) -> View<'a> {
-        View { state, live: &self.live, duties: &self.duties }
+        self.duties.view(state, &self.live)
     }
 
     /// The commands that the duties want to have proposed now.

@@ -1,18 +1,20 @@
 //! A cluster manager without clock, socket and thread: a raft driver around the pure state machine of `quoin_cluster`.
 //!
-//! [`member`] answers requests. `identity` says whose data a directory holds, and `peers` who the other managers are;
-//! `raft` owns raft-rs, the log on disk and the state machine.
+//! Each module uses only those that come before it here:
 //!
-//! A `leader` also keeps what storage nodes and gateways have reported (`live`), and acts on it (`duties`). A [`view`]
-//! combines both with the state; `machines`, `remains`, `safety`, `stopping` and [`forecast`] draw conclusions, and
-//! `problems` puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], storage
-//! nodes and gateways through [`watch`], and readers of snapshots through [`location`]. `quoin_manager_shell` runs it.
+//! 1. `identity` says whose data a directory holds, and `peers` who the other managers are. `live` has what storage nodes
+//!    and gateways have reported to the leader; `machines` and `remains` draw conclusions from that.
+//! 2. `findings` has what the leader's duties have found. A [`view`] combines all this with the state.
+//! 3. The `duties` act on a view, and `problems` puts it in words. `stopping` and [`forecast`] say what would happen.
+//! 4. A `leader` keeps the reports and duties of one term. Others read what a member publishes in [`shared`]: people through
+//!    [`lists`], storage nodes and gateways through [`watch`], and readers of snapshots through [`location`].
+//! 5. `raft` owns raft-rs, the log on disk and the state machine, and [`member`] answers requests.
+//!
+//! `quoin_manager_shell` runs it.
 
 pub mod alert_claims;
-pub mod capacity;
-mod drain;
 mod duties;
-mod excluded;
+mod findings;
 pub mod forecast;
 mod identity;
 mod leader;
@@ -26,9 +28,9 @@ mod peers;
 mod problems;
 mod raft;
 mod recorded;
+mod refused;
 mod remains;
 mod remark;
-mod safety;
 pub mod shared;
 mod stopping;
 pub mod usage;

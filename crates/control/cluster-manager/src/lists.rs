@@ -1,9 +1,9 @@
 //! Answers about all volumes. The leader does nothing else while it makes one, so each is bounded.
 
-use crate::member::Refused;
+use crate::problems::safety::{self, Safety};
 use crate::problems::{self, Scope, Triage};
+use crate::refused::Refused;
 use crate::remains::Remains;
-use crate::safety::{self, Safety};
 use crate::view::{View, cluster_id, stored_volume};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
@@ -74,7 +74,7 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
             && triage.may_endanger(volume)
         {
             items += state.outline(volume).members as usize;
-            message.set_remedy(Remains::of(*view, volume).remedy());
+            message.set_remedy(Remains::of(view.state, view.live, volume).remedy());
         }
         page.volumes.push(message);
     }

@@ -1,7 +1,7 @@
 //! Where a snapshot can be read (rule N7). The state does not know which replicas have it, so all are named, and the
 //! reader finds that out.
 
-use crate::member::Refused;
+use crate::refused::Refused;
 use crate::view::{cluster_id, node_addresses};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;

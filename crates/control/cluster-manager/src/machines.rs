@@ -8,7 +8,6 @@
 //! The status, maintenance, shutdowns, forecasts and gateways all ask here, and drills read the answer in the status.
 
 use crate::live::Live;
-use crate::view::View;
 use quoin_cluster::machine::host_of;
 use quoin_cluster::{Host, Process, State};
 use quoin_types::{BootId, NodeId};
@@ -54,16 +53,12 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    pub(crate) fn new(view: &View<'_>) -> Self {
-        Self::from_reports(view.state, view.live)
-    }
-
     /// As far as the state alone tells, which every manager has.
     pub(crate) fn recorded(state: &State) -> Self {
         Self::from_reports(state, &Live::default())
     }
 
-    fn from_reports(state: &State, live: &Live) -> Self {
+    pub(crate) fn from_reports(state: &State, live: &Live) -> Self {
         let clues: Vec<Clues> =
             live.processes(state).into_iter().map(|process| Clues::of(state, live, process)).collect();
         Self::from_clues(&clues)

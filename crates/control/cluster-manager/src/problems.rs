@@ -13,6 +13,7 @@ mod losses;
 mod lost_blocks;
 mod managers;
 mod nodes;
+pub(crate) mod safety;
 mod sources;
 mod triage;
 mod turns;
@@ -24,18 +25,17 @@ pub(crate) use keys::lacks_key;
 pub use losses::advice;
 pub(crate) use triage::Triage;
 
-use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::machines::Machines;
 use crate::remark::Remark;
-use crate::safety::{self, Census};
-use crate::view::View;
+use crate::view::{View, excluded::first_few};
 use causes::Causes;
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Outage;
 use quoin_cluster::{Feature, Format, Process, Volume};
 use quoin_diagnosis::causes::alone;
 use quoin_types::{GatewayId, NodeId, VolumeId};
+use safety::Census;
 use std::time::Duration;
 
 /// How bad a problem is, worst first.
@@ -176,7 +176,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     let suspects = triage.suspects();
     let endangered = suspects.iter().filter(|(rank, _)| *rank < Rank::Notable);
     let endangered: Vec<&Volume> = endangered.map(|(_, volume)| *volume).collect();
-    let machines = Machines::new(view);
+    let machines = Machines::from_reports(view.state, view.live);
     let (of_volumes, volumes) = volumes::find(view, suspects, scope);
     let mut found: Vec<Finding> = links::find(view, &machines).into_iter().collect();
     found.extend(about("volumes", of_volumes));

@@ -1,7 +1,6 @@
 //! What is left of a volume that has lost its majority, and how it can continue (rule D2). Nothing is changed here.
 
 use crate::live::{AttachmentReport, Live, Presence};
-use crate::view::View;
 use quoin_api::v1::{self, Remedy, ReplicaContents, SalvageLoss};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{
@@ -31,7 +30,7 @@ pub(crate) enum NoSalvage {
 }
 
 impl<'a> Remains<'a> {
-    pub(crate) fn of(View { state, live, .. }: View<'a>, volume: &'a Volume) -> Self {
+    pub(crate) fn of(state: &'a State, live: &'a Live, volume: &'a Volume) -> Self {
         Self { state, live, volume, report: live.current_report(volume) }
     }
 

@@ -3,12 +3,11 @@
 //! A copy counts only if it is known to be in sync and its machine is not in maintenance. So whoever asks before each
 //! reboot never stops a volume.
 
-use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::machines::Machines;
 use crate::problems::Triage;
-use crate::view::View;
 use crate::view::harm::Harm;
+use crate::view::{View, excluded::first_few};
 use quoin_api::v1;
 use quoin_cluster::majority::{Tally, halves};
 use quoin_cluster::{Node, Process, Volume};
@@ -58,7 +57,7 @@ impl<'a> Stopping<'a> {
         let in_maintenance =
             others.filter(|id| view.live.is_in_maintenance(view.state, &Process::Node(*id))).collect();
         let is_down = nodes.iter().all(|node| view.presence(*node) == Presence::Unreachable);
-        let machines = Machines::new(&view);
+        let machines = Machines::from_reports(view.state, view.live);
         let is_unreached = |node: &&Node| {
             let mut cut_off = view.duties.links.cuts().get(&node.id).into_iter().flat_map(BTreeMap::keys);
             cut_off.any(|gateway| !is_beside(&machines, gateway, nodes))

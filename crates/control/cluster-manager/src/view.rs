@@ -5,6 +5,8 @@ pub(crate) mod absence;
 mod awaited_nodes;
 pub(crate) mod backups;
 pub(crate) mod candidates;
+pub(crate) mod drain;
+pub(crate) mod excluded;
 pub(crate) mod faults;
 pub(crate) mod harm;
 pub(crate) mod lineage;
@@ -18,10 +20,10 @@ pub(crate) mod restores;
 pub mod series;
 mod standby_groups;
 pub(crate) mod standbys;
+mod stranded;
 mod unchecked;
 
-use crate::drain;
-use crate::duties::Duties;
+use crate::findings::Found;
 use crate::live::{AttachmentReport, Health, Live, Presence};
 use crate::remains::Remains;
 use crate::remark::Remark;
@@ -44,7 +46,7 @@ pub struct View<'a> {
     /// What was reported recently.
     pub(crate) live: &'a Live,
     /// What the leader's duties have found.
-    pub(crate) duties: &'a Duties,
+    pub(crate) duties: Found<'a>,
 }
 
 impl View<'_> {
@@ -98,7 +100,7 @@ impl View<'_> {
             ..stored_volume(volume, segments)
         };
         if !segments.is_empty() {
-            message.set_remedy(Remains::of(*self, volume).remedy());
+            message.set_remedy(Remains::of(self.state, self.live, volume).remedy());
             message.lost = self.lost_ranges(volume);
         }
         self.fill_lineage(&mut message, volume);

@@ -6,7 +6,7 @@
 
 use super::Duty;
 use super::attachments::{detach, served_by};
-use super::stewards::is_hopeless;
+use crate::findings::is_hopeless;
 use crate::live::Presence;
 use crate::view::View;
 use quoin_cluster::{ClusterTime, Command, Node, Volume};
@@ -68,7 +68,7 @@ impl Duty for AbandonedAttachments {
 
 /// Whether a volume needs a repair that should wait no longer for a gateway that has been silent for this long.
 fn holds_up_repair(view: View<'_>, volume: &Volume, silence: Duration) -> bool {
-    let replace_after = view.duties.replace_after();
+    let replace_after = view.duties.replace_after;
     let is_overdue = silence >= replace_after && view.duties.repair.grace(view).is_zero();
     let may_hurry = silence >= replace_after.min(view.live.interval() * HURRIED_AFTER);
     let must_leave = |node: &Node| match node.lost_in(replace_after, view.now()) {

@@ -4,43 +4,19 @@
 //! repair, so an attempt ends when it makes no progress. The next one starts much later, or when a node has returned.
 
 use super::{Duty, note};
+use crate::findings::damage::{Damage, Stage};
 use crate::live::Presence;
 use crate::view::View;
-use quoin_cluster::{ClusterTime, Command};
+use quoin_cluster::Command;
 use quoin_types::VolumeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// For how many heartbeats an attempt continues without progress.
 const ATTEMPT: u32 = 30;
 /// How many heartbeats pass before the next attempt.
 const PAUSE: u32 = 600;
 
-#[derive(Debug, Default)]
-pub(crate) struct Damage {
-    volumes: BTreeMap<VolumeId, Stage>,
-    nodes_online: usize,
-    /// The volumes whose lost blocks are on record as an event.
-    with_lost_blocks: BTreeSet<VolumeId>,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Stage {
-    /// The fewest damaged extents so far in this attempt, and when it ends unless that number falls.
-    Attempt {
-        fewest: u64,
-        until: ClusterTime,
-    },
-    Pause {
-        until: ClusterTime,
-    },
-}
-
 impl Damage {
-    /// Whether a volume should be attached, so that its damage can be repaired.
-    pub(super) fn needs_gateway(&self, volume: VolumeId) -> bool {
-        matches!(self.volumes.get(&volume), Some(Stage::Attempt { .. }))
-    }
-
     /// Records an event for each volume that has lost blocks, once for as long as it has damage.
     fn note_losses(&mut self, view: View<'_>, damaged: &BTreeMap<VolumeId, u64>) -> Vec<Command> {
         self.with_lost_blocks.retain(|id| damaged.contains_key(id));
@@ -53,11 +29,6 @@ impl Damage {
         lost.iter()
             .filter_map(|volume| note(view.state, "blocks_lost", &volume.name, text(&volume.name)))
             .collect()
-    }
-
-    /// All such volumes.
-    pub(super) fn volumes(&self) -> impl Iterator<Item = VolumeId> {
-        self.volumes.keys().copied().filter(|id| self.needs_gateway(*id))
     }
 }
 

@@ -50,5 +50,5 @@ fn need_a_server(view: View<'_>) -> bool {
     let is_needed = |machine: &Machine| {
         machine.nodes().next().is_some() && all - machine.managers().len() < majority(all)
     };
-    all >= 3 && Machines::new(&view).all().iter().any(is_needed)
+    all >= 3 && Machines::from_reports(view.state, view.live).all().iter().any(is_needed)
 }

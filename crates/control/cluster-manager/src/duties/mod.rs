@@ -20,14 +20,12 @@ mod gateway_events;
 mod groups;
 mod health;
 mod hosts;
-mod links;
 mod nearby;
 mod needless;
 mod outdated;
 mod pairs;
 mod pins;
 mod policies;
-mod probes;
 mod reached;
 mod repair;
 mod reserve;
@@ -41,16 +39,11 @@ mod temporary;
 #[cfg(test)]
 mod tests;
 mod troubles;
-mod turns;
 mod upkeep;
 
-pub(crate) use links::FAILING_MAX;
-pub(crate) use policies::{Delay, Findings};
-pub(crate) use probes::probers;
-pub(crate) use stewards::{has_to_wait, is_hopeless};
-pub(crate) use troubles::Trouble;
-pub(crate) use turns::{TURNS_PER_MINUTE_MAX, Verdict};
+pub(crate) use stewards::has_to_wait;
 
+use crate::findings::{self, Found};
 use crate::live::Live;
 use crate::view::View;
 use quoin_cluster::commands::Note;
@@ -65,6 +58,26 @@ trait Duty: Default {
     /// Returns the commands to propose now. The leader does nothing else meanwhile, so the work must be bounded even in
     /// the largest cluster. A duty's own entry in `view.duties` is empty while it runs.
     fn run(&mut self, view: View<'_>) -> Vec<Command>;
+}
+
+impl Duty for findings::links::Links {
+    fn run(&mut self, view: View<'_>) -> Vec<Command> {
+        self.examine(view.state, view.live);
+        Vec::new()
+    }
+}
+
+impl Duty for findings::probes::Probes {
+    fn run(&mut self, view: View<'_>) -> Vec<Command> {
+        self.examine(view.state, view.live);
+        Vec::new()
+    }
+}
+
+impl Duty for findings::turns::Turns {
+    fn run(&mut self, view: View<'_>) -> Vec<Command> {
+        self.examine(view.state, view.live)
+    }
 }
 
 /// How often a duty runs.
@@ -102,8 +115,8 @@ macro_rules! duties {
 duties! {
     health: health::NodeHealth, every Check;
     ended: attachments::EndedAttachments, every Check;
-    turns: turns::Turns, every Check;
-    damage: damage::Damage, every Check;
+    turns: findings::turns::Turns, every Check;
+    damage: findings::damage::Damage, every Check;
     disk_errors: disk_errors::DiskErrors, every Check;
     groups: groups::Groups, every Check;
     reached: reached::Progress, every Check;
@@ -118,11 +131,11 @@ duties! {
     nearby: nearby::Nearby, every Check;
     hosts: hosts::Hosts, every Heartbeat;
     upkeep: upkeep::Upkeep, every Heartbeat;
-    probes: probes::Probes, every Heartbeat;
-    links: links::Links, every Heartbeat;
-    troubles: troubles::Troubles, every Heartbeat;
-    setbacks: setbacks::Setbacks, every Heartbeat;
-    repair: repair::Repair, every Heartbeat;
+    probes: findings::probes::Probes, every Heartbeat;
+    links: findings::links::Links, every Heartbeat;
+    troubles: findings::troubles::Troubles, every Heartbeat;
+    setbacks: findings::setbacks::Setbacks, every Heartbeat;
+    repair: findings::repair::Repair, every Heartbeat;
     abandoned: abandoned::AbandonedAttachments, every Heartbeat;
     abandoned_clones: sources::AbandonedClones, every Heartbeat;
     unclaimed_pins: pins::UnclaimedPins, every Heartbeat;
@@ -141,6 +154,22 @@ impl Duties {
         self.replace_after
     }
 
+    pub(crate) fn view<'a>(&'a self, state: &'a State, live: &'a Live) -> View<'a> {
+        let duties = Found {
+            replace_after: self.replace_after,
+            damage: &self.damage,
+            links: &self.links,
+            probes: &self.probes,
+            repair: &self.repair,
+            setbacks: &self.setbacks,
+            survey: self.policies.survey(),
+            troubles: &self.troubles,
+            turns: &self.turns,
+            managers_need_a_server: self.hosts.need_a_server,
+        };
+        View { state, live, duties }
+    }
+
     /// Runs the duties that are due, and returns their commands.
     pub(crate) fn run_due(&mut self, state: &State, live: &Live) -> Vec<Command> {
         let is_heartbeat = live.now() >= self.next_heartbeat;
@@ -152,7 +181,7 @@ impl Duties {
 
     fn run<D: Duty>(&mut self, state: &State, live: &Live, entry: fn(&mut Self) -> &mut D) -> Vec<Command> {
         let mut duty = std::mem::take(entry(self));
-        let commands = duty.run(View { state, live, duties: self });
+        let commands = duty.run(self.view(state, live));
         *entry(self) = duty;
         commands
     }

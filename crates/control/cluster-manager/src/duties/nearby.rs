@@ -33,7 +33,7 @@ impl Layout {
         for node in view.state.nodes().values() {
             layout.zones.entry(node.zone.clone()).or_default().push(node.id.0);
         }
-        for machine in Machines::new(&view).all() {
+        for machine in Machines::from_reports(view.state, view.live).all() {
             for process in &machine.processes {
                 let Process::Gateway(gateway) = process else { continue };
                 let zone = machine.nodes().next().map(|id| view.state.nodes()[&id].zone.clone());

@@ -1,18 +1,16 @@
 //! Starts repairs, drains and rebalancing automatically. `quoin_cluster::planner::repair` decides what to copy where;
 //! this module describes the situation to it, and turns its plan into commands.
 
-use super::stewards::is_hopeless;
 use super::{Duty, failed, note};
+use crate::findings::is_hopeless;
+use crate::findings::repair::{Begun, Repair};
 use crate::live::{NodeReport, Presence};
 use crate::view::View;
 use crate::view::candidates::Candidates;
 use quoin_cluster::commands::{AbortChange, BeginChange};
-use quoin_cluster::planner::repair::{
-    self, Blocked, Condition, Gateways, Outage, Outlook, Plan, Situation, Trust,
-};
-use quoin_cluster::{Change, ClusterTime, Command, Node, Reason, Replica, Segment, SegmentAt, Volume};
-use quoin_types::{Generation, NodeId, SegmentId, VolumeId};
-use std::collections::{BTreeMap, BTreeSet};
+use quoin_cluster::planner::repair::{self, Condition, Gateways, Plan, Situation, Trust};
+use quoin_cluster::{Change, Command, Node, Reason, Replica, Segment, SegmentAt, Volume};
+use quoin_types::SegmentId;
 use std::time::Duration;
 
 /// For how many heartbeats a segment is left alone after somebody has aborted a change that the managers began. An
@@ -20,32 +18,6 @@ use std::time::Duration;
 const AGAIN_AFTER: u32 = 20;
 /// Copies move to emptier nodes once the disks have been uneven for this many times `replace_after`.
 const BALANCE_AFTER: u32 = 3;
-
-#[derive(Debug, Default)]
-pub(crate) struct Repair {
-    /// The segments whose copies the managers are replacing by themselves, or were until recently.
-    begun: BTreeMap<SegmentId, Begun>,
-    /// Since when some nodes have been much fuller than others.
-    uneven_since: Option<ClusterTime>,
-    /// The last plan of this leader.
-    plan: Option<Plan>,
-    /// The nodes that were absent or faulty when it was made.
-    away: BTreeSet<NodeId>,
-    /// Those that were being drained then.
-    drained: BTreeSet<NodeId>,
-    /// When a plan last found an outage.
-    outage_at: Option<ClusterTime>,
-}
-
-/// A change that the managers began by themselves.
-#[derive(Debug)]
-struct Begun {
-    /// The segment's generation while the new copies are filled. Any later change has another.
-    generation: Generation,
-    reason: Reason,
-    /// When it was last in progress.
-    active_at: ClusterTime,
-}
 
 impl Duty for Repair {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
@@ -68,56 +40,9 @@ impl Duty for Repair {
 }
 
 impl Repair {
-    pub(super) fn has_planned(&self) -> bool {
-        self.plan.is_some()
-    }
-
-    /// The volumes that have lost one of two copies, and can get another one.
-    pub(crate) fn replaceable_pairs(&self) -> &BTreeSet<VolumeId> {
-        static NONE: BTreeSet<VolumeId> = BTreeSet::new();
-        self.plan.as_ref().map_or(&NONE, |plan| &plan.replaceable_pairs)
-    }
-
-    /// What happens to a node's unusable copies, if that is known.
-    pub(crate) fn outlook(&self, node: NodeId) -> Option<Outlook> {
-        self.plan.as_ref()?.outlook.get(&node).copied()
-    }
-
-    /// Like [`Self::outlook`], for a node that works. If it has only just begun to, the last plan is about its absence
-    /// or fault, and says nothing about its copies.
-    pub(crate) fn outlook_while_working(&self, node: NodeId) -> Option<Outlook> {
-        self.outlook(node).filter(|_| !self.away.contains(&node))
-    }
-
-    /// Whether a volume that is on too few machines can get another one. That is assumed until a plan has seen this node
-    /// at work.
-    pub(crate) fn may_complete(&self, volume: VolumeId, node: NodeId) -> bool {
-        self.away.contains(&node) || self.plan.as_ref().is_none_or(|plan| plan.completing.contains(&volume))
-    }
-
-    /// Whether the last plan knew that a node is being drained.
-    pub(crate) fn has_planned_drain(&self, node: NodeId) -> bool {
-        self.drained.contains(&node)
-    }
-
-    /// The copies that cannot leave a node that is being drained.
-    pub(crate) fn blocked(&self, node: NodeId) -> Option<&Blocked> {
-        self.plan.as_ref()?.blocked.get(&node)
-    }
-
-    /// Why no copies are rebuilt.
-    pub(crate) fn outage(&self) -> Option<&Outage> {
-        self.plan.as_ref()?.outage.as_ref()
-    }
-
-    /// How many copies are on lost storage nodes and not replaced yet.
-    pub(crate) fn lost_copies(&self) -> usize {
-        self.plan.as_ref().map_or(0, |plan| plan.lost)
-    }
-
     /// How much longer machines have to come back after the last outage.
     pub(super) fn grace(&self, view: View<'_>) -> Duration {
-        self.outage_at.map_or(Duration::ZERO, |at| at.after(view.duties.replace_after()).since(view.now()))
+        self.outage_at.map_or(Duration::ZERO, |at| at.after(view.duties.replace_after).since(view.now()))
     }
 
     fn make_plan(&mut self, view: View<'_>, candidates: &Candidates) -> Plan {
@@ -134,7 +59,7 @@ impl Repair {
         candidates: &Candidates,
         plan: impl FnOnce(&Situation<'_>) -> T,
     ) -> T {
-        let (state, now, replace_after) = (view.state, view.now(), view.duties.replace_after());
+        let (state, now, replace_after) = (view.state, view.now(), view.duties.replace_after);
         let conditions = state.nodes().values().map(|node| (node.id, condition(view, candidates, node)));
         let situation = Situation {
             now,
@@ -252,7 +177,7 @@ impl Gateways for Reported<'_> {
 pub(super) fn may_stay(view: View<'_>, volume: &Volume, copy: &Replica) -> bool {
     let node = &view.state.nodes()[&copy.node];
     !node.is_drained()
-        && !node.is_flapping(view.duties.replace_after(), view.now())
+        && !node.is_flapping(view.duties.replace_after, view.now())
         && view.fault_of(node).is_none()
         && !view.duties.troubles.is_useless(volume.id, copy.id)
 }

@@ -7,12 +7,12 @@
 
 use super::attachments::{detach, ending};
 use super::background::Background;
+use crate::findings::is_hopeless;
 use crate::live::{AttachmentReport, Presence};
 use crate::view::View;
 use quoin_cluster::commands::{AssignSteward, Detach};
 use quoin_cluster::{
-    Attachment, ChangeStage, ClusterTime, Command, Feature, Replica, Segment, SegmentAt, State, Volume,
-    VolumeStage,
+    Attachment, ChangeStage, ClusterTime, Command, Feature, Replica, Segment, SegmentAt, Volume, VolumeStage,
 };
 use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -345,21 +345,6 @@ fn is_lost(view: View<'_>, volume: &Volume, steward: &Attachment) -> bool {
         Presence::Unknown => false,
         Presence::Online => !view.live.is_attaching(volume, &steward.gateway),
     }
-}
-
-/// Whether so many nodes are absent that a steward cannot help: some segment has no majority, and cannot continue with
-/// one of two copies either.
-pub(crate) fn is_hopeless(state: &State, volume: &Volume) -> bool {
-    let nodes = state.outline(volume).nodes.iter();
-    let absent: Vec<_> =
-        nodes.filter(|node| state.nodes().get(node).is_none_or(|node| !node.health.is_online())).collect();
-    let lacks = |segment: &&Segment| segment.replicas.iter().any(|replica| absent.contains(&&replica.node));
-    !absent.is_empty()
-        && volume.served_segments().iter().filter(lacks).any(|segment| {
-            let one_of_two = segment.voters().count() == 2 && segment.voters().any(|one| state.is_there(one));
-            let can_shrink = volume.fewest_replicas() == 1 && one_of_two;
-            !state.has_majority(segment) && !can_shrink
-        })
 }
 
 /// Whether a copy stays in sync even if it loses power now. Once the steward has left, nobody would notice if it did not.

@@ -4,8 +4,7 @@
 use super::Duty;
 use crate::view::View;
 use quoin_cluster::commands::RecordStranded;
-use quoin_cluster::{Command, Feature, Volume};
-use quoin_types::{GatewayId, VolumeId};
+use quoin_cluster::{Command, Feature};
 use std::collections::BTreeMap;
 
 /// The most gateways that are recorded in one run.
@@ -28,25 +27,4 @@ impl Duty for StrandedClients {
             .map(|(id, volumes)| RecordStranded { gateway: id.clone(), volumes }.into())
             .collect()
     }
-}
-
-impl<'a> View<'a> {
-    /// The gateways for which clients wait, each with the volumes of those. Any report is newer than the record.
-    pub(crate) fn stranded(&self) -> Vec<(&'a GatewayId, Vec<VolumeId>)> {
-        let reports = self.live.gateways();
-        let reported = reports.iter().map(|(gateway, report)| (gateway, &report.stranded));
-        let recorded = self.state.stranded().iter().filter(|(gateway, _)| !reports.contains_key(*gateway));
-        let waiting = reported.chain(recorded).map(|(gateway, volumes)| {
-            let waits =
-                |id: &VolumeId| self.state.living(*id).is_ok_and(|volume| belongs_to(volume, gateway));
-            (gateway, volumes.iter().copied().filter(waits).collect::<Vec<_>>())
-        });
-        waiting.filter(|(_, volumes)| !volumes.is_empty()).collect()
-    }
-}
-
-/// Whether a volume has been neither opened elsewhere nor taken from a gateway.
-fn belongs_to(volume: &Volume, gateway: &GatewayId) -> bool {
-    volume.access.admits(gateway)
-        && (volume.settings.shared || volume.run.as_ref().is_some_and(|run| run.gateway == *gateway))
 }

@@ -6,11 +6,12 @@
 //! hastens one.
 
 use super::Duty;
+use crate::findings::troubles::{Trouble, Troubles};
 use crate::live::{AttachmentReport, Health, ReplicaReport};
 use crate::view::View;
-use quoin_cluster::planner::repair::{Replicas, patience_with};
+use quoin_cluster::planner::repair::patience_with;
 use quoin_cluster::{ClusterTime, Command, Replica, Segment, SegmentAt, Volume, VolumeStage};
-use quoin_types::{Epoch, NodeId, ReplicaId, SegmentId, VolumeId};
+use quoin_types::{Epoch, NodeId, ReplicaId, SegmentId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,41 +22,9 @@ const STEADY_PARTS: u32 = 10;
 /// The most segments that are examined in one run. The next run continues.
 const SEGMENTS_MAX: usize = 16_384;
 
-#[derive(Debug, Default)]
-pub(crate) struct Troubles {
-    /// The volumes with troubled copies, and those whose reports have not been examined yet.
-    volumes: BTreeMap<VolumeId, BTreeMap<ReplicaId, Trouble>>,
-    /// The volume with which the next run begins.
-    next: VolumeId,
-    /// When a copy on each node last made progress, if that was recently.
-    progress_at: BTreeMap<NodeId, ClusterTime>,
-    /// The copies that the last run found to be overdue for the first time.
-    newly_overdue: Vec<(VolumeId, ReplicaId)>,
-}
-
-/// A copy that is not in sync, or has not been for long.
-#[derive(Debug)]
-pub(crate) struct Trouble {
-    pub(crate) segment: SegmentId,
-    pub(crate) node: NodeId,
-    /// Whether a change is filling it. Other copies have voted, and are worth more patience.
-    pub(crate) is_new: bool,
-    /// For how long it has been of no use, and how long that may last.
-    pub(crate) idle: Duration,
-    pub(crate) limit: Duration,
-    /// Why, in the gateway's words if it has any.
-    pub(crate) cause: String,
-    /// The part of `idle` in which it was not even trying to catch up. Progress does not make up for that.
-    missed: Duration,
-    examined_at: ClusterTime,
-    in_sync_since: Option<ClusterTime>,
-    /// Its best progress, as of an attachment: the most bytes done, and the fewest left.
-    best: Option<(Epoch, u64, u64)>,
-}
-
 /// The time after which a copy that is in sync counts as steady, and a node without progress as stalled.
 pub(super) fn steady_after(view: View<'_>) -> Duration {
-    (view.duties.replace_after() / STEADY_PARTS).max(least_patience(view))
+    (view.duties.replace_after / STEADY_PARTS).max(least_patience(view))
 }
 
 fn least_patience(view: View<'_>) -> Duration {
@@ -101,28 +70,6 @@ impl Troubles {
         troubles.filter(move |it| it.is_overdue() || (it.in_sync_since.is_none() && it.idle >= least))
     }
 
-    /// The copies that have been of no use for too long.
-    pub(super) fn useless(&self) -> Replicas {
-        let mut useless = Replicas::new();
-        for (id, trouble) in self.volumes.values().flatten().filter(|(_, trouble)| trouble.is_overdue()) {
-            useless.entry(trouble.segment).or_default().insert(*id);
-        }
-        useless
-    }
-
-    pub(super) fn is_useless(&self, volume: VolumeId, replica: ReplicaId) -> bool {
-        self.get(volume, replica).is_some_and(Trouble::is_overdue)
-    }
-
-    /// The copies that became overdue in the last run.
-    pub(super) fn newly_overdue(&self) -> impl Iterator<Item = &Trouble> {
-        self.newly_overdue.iter().filter_map(|(volume, replica)| self.get(*volume, *replica))
-    }
-
-    fn get(&self, volume: VolumeId, replica: ReplicaId) -> Option<&Trouble> {
-        self.volumes.get(&volume)?.get(&replica)
-    }
-
     /// Brings the troubles of a volume's copies up to date.
     fn examine(
         &mut self,
@@ -130,7 +77,7 @@ impl Troubles {
         volume: &Volume,
         mut before: BTreeMap<ReplicaId, Trouble>,
     ) -> BTreeMap<ReplicaId, Trouble> {
-        let (state, now, replace_after) = (view.state, view.now(), view.duties.replace_after());
+        let (state, now, replace_after) = (view.state, view.now(), view.duties.replace_after);
         let (report, mut troubles) = (view.live.current_report(volume), BTreeMap::new());
         for (at, segment) in volume.segments_at() {
             let report = report.filter(|report| is_serving(report, volume, at, segment));
@@ -218,10 +165,6 @@ impl Trouble {
             in_sync_since: None,
             best: None,
         }
-    }
-
-    pub(crate) fn is_overdue(&self) -> bool {
-        self.idle >= self.limit
     }
 
     /// Whether the copy is closer to being in sync than ever before. A resync that starts over is not, but in a new

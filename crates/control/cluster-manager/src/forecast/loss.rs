@@ -1,9 +1,8 @@
 //! What goes with the machines and zones that somebody has named.
 
-use crate::excluded::first_few;
 use crate::machines::{Machine, Machines};
-use crate::member::Refused;
-use crate::view::View;
+use crate::refused::Refused;
+use crate::view::{View, excluded::first_few};
 use quoin_cluster::majority::Tally;
 use quoin_cluster::{Node, Process, RefusalKind, State};
 use quoin_types::NodeId;

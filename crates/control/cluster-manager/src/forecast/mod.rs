@@ -6,8 +6,8 @@
 mod loss;
 
 use crate::machines::Machines;
-use crate::member::Refused;
 use crate::problems::Triage;
+use crate::refused::Refused;
 use crate::view::harm::Harm;
 use crate::view::lineage::inherited;
 use crate::view::{View, millis};
@@ -38,7 +38,7 @@ pub fn without(
     names: &[String],
     voters: &[(u64, bool)],
 ) -> Result<v1::LossForecast, Refused> {
-    let machines = Machines::new(view);
+    let machines = Machines::from_reports(view.state, view.live);
     let loss = Loss::of(view, &machines, names, voters)?;
     let mut candidates = view.candidates();
     candidates.online.retain(|candidate| !loss.nodes.contains(&candidate.node));
@@ -51,7 +51,7 @@ pub fn without(
         managers_left: loss.managers.good as u32,
         keeps_majority: loss.managers.has_majority(),
         free_bytes: candidates.online.iter().map(|one| one.free_bytes).fold(0, u64::saturating_add),
-        replace_after_ms: millis(view.duties.replace_after()),
+        replace_after_ms: millis(view.duties.replace_after),
         lacks_gateway: gateways.all(|gateway| loss.processes.contains(&gateway)),
         ..v1::LossForecast::default()
     };

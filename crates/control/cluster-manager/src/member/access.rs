@@ -3,8 +3,8 @@
 //! A caller's role decides which methods it may call, which any manager checks before it reads the request. The leader
 //! checks that again, and also that storage nodes, gateways and movers speak only for themselves.
 
-use super::refused::Refused;
 use super::request::Request;
+use crate::refused::Refused;
 use quoin_cluster::{Feature, RefusalKind, State, Volume};
 use quoin_types::identity::{Certified, Principal, Role};
 use quoin_types::{NodeId, SnapshotId, VolumeId};

@@ -3,13 +3,13 @@
 use super::Member;
 use super::access::{Audience, Caller};
 use super::admission::OWN_TICKET;
-use super::refused::Refused;
 use super::request::{Answer, Call, Effect, Reply, Ticket};
 use super::step::{Context, Next, Step, TIME_TO_ANSWER, Trigger, Until, check_format};
 use crate::duties::CHECKS_PER_HEARTBEAT;
 use crate::leader::Leader;
 use crate::live::{AwaitedView, Surroundings};
 use crate::raft::{RaftAnswer, Token};
+use crate::refused::Refused;
 use quoin_cluster::commands::{BeginChange, ChangeHealth, InitCluster, RecordMember};
 use quoin_cluster::{Cause, Command, Outcome, Proposal, RequestId, State};
 use quoin_types::{ClusterId, Moment, VolumeId};

@@ -21,19 +21,16 @@ mod jobs;
 mod manager_list;
 mod membership;
 mod outbound;
-mod refused;
 mod request;
 mod room;
 mod step;
 
 pub use crate::peers::Greeted;
 pub use crate::raft::{MemberError, StoreError};
+pub use crate::refused::Refused;
 pub use access::{Audience, Caller};
-pub(crate) use handlers::lookup::referred_to;
-pub(crate) use handlers::volumes::replicas_or_default;
 pub use manager_list::address_of;
 pub use outbound::{OutboundMessage, Outbox};
-pub use refused::Refused;
 pub use request::{AdmitManager, Answer, Call, ConfirmMembers, Effect, Method, Reply, Request, Ticket};
 
 use crate::identity::Identity;

@@ -2,8 +2,8 @@
 
 use super::access::{Audience, Caller};
 use super::handlers;
-use super::refused::Refused;
 use super::step::{Context, Next};
+use crate::refused::Refused;
 use quoin_api::v1;
 use quoin_cluster::{Command, Outcome, RequestId};
 use quoin_types::{DirectoryId, Moment};

@@ -3,8 +3,8 @@
 
 use super::Member;
 use super::membership::SILENT_TICKS;
-use super::refused::Refused;
 use super::request::{Call, Effect};
+use crate::refused::Refused;
 use quoin_types::{Moment, quorum};
 
 impl Member {

@@ -6,11 +6,11 @@
 
 use super::access::Caller;
 use super::manager_list::ManagerList;
-use super::refused::Refused;
 use crate::duties::Duties;
 use crate::live::Live;
 use crate::peers::Peers;
 use crate::raft::{Consensus, MemberChange};
+use crate::refused::Refused;
 use crate::view::View;
 use quoin_cluster::{ClusterTime, Command, Format, Manager, Outcome, Refusal, RefusalKind, RequestId, State};
 use quoin_types::{Moment, NodeId, SnapshotId, VolumeId};
@@ -185,7 +185,7 @@ impl Context<'_> {
     }
 
     pub(super) fn view(&self) -> View<'_> {
-        View { state: self.state, live: self.live, duties: self.duties }
+        self.duties.view(self.state, self.live)
     }
 
     /// Refuses a request that needs a format which not every manager knows yet. Commands are checked without this.

@@ -7,7 +7,7 @@
 use super::headline::{Headline, list_titles};
 use super::{Finding, Rank, Scope, Subject, worst};
 use crate::machines::Machines;
-use crate::safety::Census;
+use crate::problems::safety::Census;
 use crate::view::View;
 use crate::view::absence::Absences;
 use quoin_api::v1::{self, Condition};

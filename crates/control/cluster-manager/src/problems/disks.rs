@@ -1,10 +1,10 @@
 //! What is wrong with the disks of storage nodes.
 
 use super::{Problem, Rank};
-use crate::excluded::{first_few, near_limit};
 use crate::live::NodeReport;
 use crate::remark::Remark;
 use crate::view::View;
+use crate::view::excluded::{first_few, near_limit};
 use quoin_api::v1;
 use quoin_cluster::{Mode, Node};
 

@@ -2,11 +2,10 @@
 
 use super::nodes::outlook;
 use super::{Finding, Problem, Rank, Subject};
-use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::remark::Remark;
-use crate::view::View;
 use crate::view::members::{ShutOut, way_back};
+use crate::view::{View, excluded::first_few};
 use quoin_cluster::Node;
 use quoin_types::GatewayId;
 use quoin_types::identity::{Principal, Role};

@@ -1,8 +1,7 @@
 //! Volumes that their limits hold back, and limits that are not enforced.
 
 use super::{Problem, Rank};
-use crate::excluded::first_few;
-use crate::view::View;
+use crate::view::{View, excluded::first_few};
 use quoin_types::GatewayId;
 use quoin_types::units::duration::human;
 use std::cmp::Reverse;

@@ -1,11 +1,11 @@
 //! H3: says in one line which gateways cannot reach which storage nodes.
 
 use super::{Finding, Rank, Subject};
-use crate::duties::{FAILING_MAX, probers};
-use crate::excluded::first_few;
+use crate::findings::links::FAILING_MAX;
+use crate::findings::probes::probers;
 use crate::machines::Machines;
 use crate::remark::Remark;
-use crate::view::View;
+use crate::view::{View, excluded::first_few};
 use quoin_cluster::{Node, Process};
 use quoin_types::GatewayId;
 use std::collections::{BTreeMap, BTreeSet};

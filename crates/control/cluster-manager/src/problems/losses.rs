@@ -1,10 +1,9 @@
 //! What can be done for volumes that have lost their majority, and what has been done.
 
 use super::{Finding, Problem, Rank, Subject};
-use crate::excluded::first_few;
 use crate::remains::Remains;
 use crate::remark::Remark;
-use crate::view::View;
+use crate::view::{View, excluded::first_few};
 use quoin_api::v1::{self, Remedy};
 use quoin_cluster::{Process, Volume};
 use quoin_types::NodeId;
@@ -42,7 +41,7 @@ fn suggestion(volume: &v1::Volume) -> Option<Remark> {
 /// What to do for a volume without a majority. While one of its nodes may well come back, that is the only advice.
 pub(super) fn remedy(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Finding> {
     let last_resort = suggestion(message)?;
-    let absent = Remains::of(*view, volume).absent_nodes();
+    let absent = Remains::of(view.state, view.live, volume).absent_nodes();
     if volume.has_been_set_back() {
         return Some(Subject::Volume(volume.id).has((Rank::Stalled, set_back(view, volume, &absent))));
     }

@@ -1,9 +1,8 @@
 //! Blocks that no copy in reach has, and copies that differ.
 
 use super::{Problem, Rank};
-use crate::excluded::first_few;
 use crate::remark::Remark;
-use crate::view::View;
+use crate::view::{View, excluded::first_few};
 use quoin_api::v1;
 use quoin_cluster::Volume;
 use quoin_types::units::size::Size;

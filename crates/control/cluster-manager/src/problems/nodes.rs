@@ -24,9 +24,10 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
     match message.health() {
         v1::NodeHealth::Unreachable => {
             let (rank, outlook) = match view.duties.repair.outlook(node.id) {
-                Some(Outlook::Empty) if let Some(volume) = view.kept_for_blocks_on(node).next() => {
-                    (Rank::Endangered, format!("; {}", crate::drain::may_have_lost_blocks(volume)).into())
-                }
+                Some(Outlook::Empty) if let Some(volume) = view.kept_for_blocks_on(node).next() => (
+                    Rank::Endangered,
+                    format!("; {}", crate::view::drain::may_have_lost_blocks(volume)).into(),
+                ),
                 _ if view.is_long_gone(node) => outlook_of_lost_disk(view, node),
                 planned => outlook(&node.name, planned),
             };
@@ -40,7 +41,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
         v1::NodeHealth::Faulty => {
             let (rank, outlook) = outlook_of_lost_disk(view, node);
             let outlook = match view.kept_for_blocks_on(node).next() {
-                Some(volume) => format!("; {}", crate::drain::may_have_lost_blocks(volume)).into(),
+                Some(volume) => format!("; {}", crate::view::drain::may_have_lost_blocks(volume)).into(),
                 None if rank == Rank::Notable => Remark::from("; no volume needs it"),
                 None => outlook,
             };
@@ -120,7 +121,7 @@ fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
     let (rank, remark) = outlook(&node.name, planned);
     if planned != Some(Outlook::NoRoom)
         || view.may_keep_disk(node)
-        || !crate::drain::is_dispensable(view, node)
+        || !crate::view::drain::is_dispensable(view, node)
     {
         return (rank, remark);
     }

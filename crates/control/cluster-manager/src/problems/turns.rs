@@ -1,9 +1,8 @@
 //! Shared volumes on which several machines work at once. That is correct, but slow.
 
 use super::{Problem, Rank};
-use crate::duties::TURNS_PER_MINUTE_MAX;
-use crate::excluded::first_few;
-use crate::view::View;
+use crate::findings::turns::TURNS_PER_MINUTE_MAX;
+use crate::view::{View, excluded::first_few};
 
 /// One line for all of them.
 pub(super) fn find(view: &View<'_>) -> Option<Problem> {

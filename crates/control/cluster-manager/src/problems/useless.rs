@@ -2,7 +2,7 @@
 
 use super::nodes::outlook;
 use super::{Finding, Rank, Subject, in_words};
-use crate::duties::Trouble;
+use crate::findings::troubles::Trouble;
 use crate::remark::Remark;
 use crate::view::View;
 use quoin_cluster::planner::repair::Outlook;

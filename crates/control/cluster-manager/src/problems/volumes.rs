@@ -4,11 +4,10 @@ use super::blame::{self, Blame};
 use super::{
     Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, in_words, losses, lost_blocks, sources,
 };
-use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::remark::Remark;
 use crate::view::harm::Harm;
-use crate::view::{View, awaited};
+use crate::view::{View, awaited, excluded::first_few};
 use quoin_api::v1;
 use quoin_cluster::majority::{Tally, halves};
 use quoin_cluster::{Process, Volume, VolumeStage};

@@ -36,7 +36,7 @@ impl View<'_> {
     }
 
     pub(super) fn is_long(&self, time: Duration) -> bool {
-        time >= self.duties.replace_after().min(LONG_MAX)
+        time >= self.duties.replace_after.min(LONG_MAX)
     }
 
     /// The absent processes of these machines.

@@ -2,7 +2,7 @@
 
 use super::{View, cluster_id};
 use crate::live::{MoverReport, Reach};
-use crate::member::Refused;
+use crate::refused::Refused;
 use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::backups::{Job, JobStage, RepositoryId};

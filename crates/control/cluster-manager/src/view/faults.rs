@@ -5,45 +5,15 @@
 //! hastens one.
 
 use super::View;
-use crate::excluded::first_few;
+use crate::findings::Fault;
 use crate::live::AttachmentReport;
+use crate::view::excluded::first_few;
 use quoin_cluster::Node;
 use quoin_types::NodeId;
-use std::fmt;
 use std::time::Duration;
 
 /// A disk or a volume hangs if it has not answered a request for this many heartbeats.
 const HANGS_AFTER: u32 = 30;
-
-/// Why a node does not work.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Fault {
-    /// It has crashed this many times in a row.
-    Crashes(u32),
-    /// Its disk has not answered a request for this long.
-    DiskHangs(Duration),
-    /// Its disk answers reads with errors.
-    ReadsFail,
-    /// Gateways cannot connect to it.
-    Unreachable { address: String, error: String },
-}
-
-/// In words that follow the node's name.
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Crashes(times) => write!(f, "keeps crashing ({times} times in a row): see its log"),
-            Self::DiskHangs(time) => {
-                write!(f, "reports, but its disk has not answered a request for {} s", time.as_secs())
-            }
-            Self::ReadsFail => write!(f, "reports, but its disk fails on reads: see the kernel's log"),
-            Self::Unreachable { address, error } => write!(
-                f,
-                "reports, but gateways cannot reach it at {address} ({error}): check its `advertise` setting and the firewall"
-            ),
-        }
-    }
-}
 
 impl View<'_> {
     /// Why a node does not work although it reports.
@@ -78,7 +48,7 @@ impl View<'_> {
 
     /// How long until a faulty node counts as lost; `None` if it has no fault. Announced maintenance does not count.
     pub(crate) fn lost_to_fault_in(&self, node: &Node) -> Option<Duration> {
-        let ((_, age), replace_after) = (self.oldest_fault(node)?, self.duties.replace_after());
+        let ((_, age), replace_after) = (self.oldest_fault(node)?, self.duties.replace_after);
         let has_had_maintenance = node.maintenance_until.as_millis() > 0;
         let kept_for =
             has_had_maintenance.then(|| node.maintenance_until.after(replace_after).since(self.now()));

@@ -58,6 +58,6 @@ impl View<'_> {
     /// C3: whether one of two copies can continue alone, whichever machine goes. A majority of the managers must agree
     /// to that, and some of them may be on that machine.
     pub(crate) fn can_continue_alone(&self, volume: &Volume) -> bool {
-        volume.may_shrink() && self.state.managers().len() >= 3 && !self.duties.hosts.need_a_server
+        volume.may_shrink() && self.state.managers().len() >= 3 && !self.duties.managers_need_a_server
     }
 }

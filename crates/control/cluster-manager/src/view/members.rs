@@ -2,9 +2,9 @@
 
 use super::View;
 use super::harm::Harm;
-use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::remark::Remark;
+use crate::view::excluded::first_few;
 use quoin_api::v1;
 use quoin_cluster::majority::halves;
 use quoin_cluster::{Node, Volume};

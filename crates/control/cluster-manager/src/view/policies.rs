@@ -1,7 +1,7 @@
 //! How people and tools see policies.
 
 use super::View;
-use crate::duties::{Delay, Findings};
+use crate::findings::survey::{Delay, Findings};
 use crate::remark::Remark;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
@@ -13,7 +13,7 @@ use quoin_types::VolumeId;
 impl View<'_> {
     /// All policies, each with how its volumes fare if the leader knows that yet.
     pub fn policies(&self) -> Vec<v1::ListedPolicy> {
-        let (survey, nothing) = (self.duties.policies.survey(), Findings::default());
+        let (survey, nothing) = (self.duties.survey, Findings::default());
         let listed = self.state.policies().values().map(|policy| v1::ListedPolicy {
             policy: policy.to_message(),
             status: survey
@@ -38,7 +38,7 @@ impl View<'_> {
 
     /// What is wrong with policies, and with the labels that name them.
     pub(crate) fn policy_problems(&self) -> Vec<Remark> {
-        let Some(survey) = self.duties.policies.survey() else { return Vec::new() };
+        let Some(survey) = self.duties.survey else { return Vec::new() };
         let late = survey.policies.iter().filter_map(|(name, findings)| self.lateness(name, findings));
         let idle = survey.idle_labels.iter().map(|(name, volume)| {
             let (volume, label) = (self.name_of(*volume), policy::label(name));

@@ -6,13 +6,13 @@
 //!
 //! A policy that makes backups takes its snapshots here too. The command that keeps one also begins its job.
 
+mod announcer;
 mod memory;
-mod survey;
-
-pub(crate) use survey::{Delay, Findings, Survey};
 
 use super::Duty;
+use crate::findings::survey::{Delay, Survey};
 use crate::view::View;
+use announcer::Announcer;
 use memory::NodeMemory;
 use quoin_cluster::backups::JOBS_MAX;
 use quoin_cluster::commands::{BeginScheduled, DeleteSnapshot};
@@ -23,7 +23,6 @@ use quoin_cluster::{ClusterTime, Command, Feature, State, Volume};
 use quoin_types::VolumeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use survey::Announcer;
 
 /// About how many pairs of a volume and a policy one run examines, and how many commands it returns.
 const EXAMINED_MAX: usize = 2048;
@@ -181,7 +180,14 @@ impl Policies {
         let (standing, delay) = self.visit(view, job, policy, &volumes, commands);
         let waited = self.waits.get(job).map_or(Duration::ZERO, |wait| view.now().since(wait.since));
         for volume in volumes {
-            self.partial.add(view, policy, volume, standing, delay.map(|delay| (delay, waited)));
+            self.partial.add(
+                view.state,
+                view.live,
+                policy,
+                volume,
+                standing,
+                delay.map(|delay| (delay, waited)),
+            );
         }
     }
 

@@ -33,10 +33,10 @@ fn kept_after_a_move(report: impl Fn(&Leader) -> NodeReport) -> usize {
         leader.look(second);
     }
     assert!(!leader.volume().is_changing());
-    let view = View { state: &leader.state, live: &leader.live, duties: &leader.duties };
+    let view = leader.duties.view(&leader.state, &leader.live);
     let node = &leader.state.nodes()[&NodeId(1)];
     let kept = view.kept_for_blocks_on(node).count();
-    assert_eq!(crate::drain::progress(&view, node).held as usize, kept);
+    assert_eq!(crate::view::drain::progress(&view, node).held as usize, kept);
     kept
 }
 

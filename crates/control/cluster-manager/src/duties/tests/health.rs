@@ -92,7 +92,7 @@ impl Leader {
     }
 
     fn candidates(&self) -> crate::view::candidates::Candidates {
-        crate::view::View { state: &self.state, live: &self.live, duties: &Duties::default() }.candidates()
+        Duties::default().view(&self.state, &self.live).candidates()
     }
 }
 

@@ -31,7 +31,7 @@ fn expired_snapshots_of_a_full_volume_are_deleted_until_there_is_room_and_no_fur
     leader.live.set_surroundings(Surroundings { unix_ms: 3_600_000, ..leader.live.surroundings() });
     for second in 101..110 {
         advance(&mut leader.live, second);
-        for command in duty.run(View { state: &leader.state, live: &leader.live, duties: &leader.duties }) {
+        for command in duty.run(leader.duties.view(&leader.state, &leader.live)) {
             leader.apply(&command);
         }
     }

@@ -65,7 +65,7 @@ fn a_temporary_clone_is_deleted_after_a_whole_day_that_is_known_to_have_no_clien
             let report = v1::AttachmentReport { volume, epoch, clients, ..Default::default() };
             leader.hear("gw", 1, hour * HOUR, Some(report));
         }
-        for command in duty.run(View { state: &leader.state, live: &leader.live, duties: &leader.duties }) {
+        for command in duty.run(leader.duties.view(&leader.state, &leader.live)) {
             let Command::DeleteVolume(delete) = &command else { panic!("{command:?}") };
             deleted.push((delete.name.clone(), hour));
             leader.apply(&command);

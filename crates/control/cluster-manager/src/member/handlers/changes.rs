@@ -4,10 +4,10 @@
 use super::lookup::{changed_volume, node_called, show};
 use super::volumes::candidates;
 use super::{Context, Next, Refused, Step, Until};
-use crate::excluded;
 use crate::live::Presence;
 use crate::problems;
 use crate::remains::Remains;
+use crate::view::excluded;
 use quoin_api::v1;
 use quoin_cluster::commands::{AbortChange, BeginChange};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move, plan_spread};
@@ -43,7 +43,7 @@ pub(crate) fn set_replicas(request: &v1::SetReplicasRequest, cx: &mut Context<'_
         quoin_cluster::rules::check_replicas(replicas)?;
         let Some(candidates) = candidates(replicas, cx)? else { return Ok(Step::Wait(Until::Decidable)) };
         let volume = cx.state.volume_called(&request.volume)?;
-        if replicas < volume.settings.replicas && Remains::of(cx.view(), volume).is_stuck() {
+        if replicas < volume.settings.replicas && Remains::of(cx.state, cx.live, volume).is_stuck() {
             let name = &volume.name;
             let message =
                 format!("volume `{name}` has lost its majority, so no copy is known to have all data");

@@ -7,9 +7,9 @@ use super::lookup::{
 use super::snapshots::check_memory;
 use super::volumes::{plan_creation, settings_of, until_created};
 use super::{Context, Next, Refused, Step, Trigger, Until};
-use crate::duties::is_hopeless;
-use crate::excluded;
+use crate::findings::is_hopeless;
 use crate::live::NodeReport;
+use crate::view::excluded;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginCloneSnapshot, CloneVolume, Flatten, ForgetSource, check_clone};

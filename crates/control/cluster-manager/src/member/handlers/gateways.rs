@@ -3,7 +3,7 @@
 use super::lookup::{instance_id, volume_in_use};
 use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
-use crate::duties::Verdict;
+use crate::findings::turns::Verdict;
 use crate::live::{Claim, GatewayClaimant, InUse};
 use crate::view;
 use quoin_api::v1;

@@ -1,6 +1,7 @@
 //! The handlers of requests, by subject. `super::step` explains how they work.
 
 pub(super) mod backups;
+mod capacity;
 pub(super) mod changes;
 pub(super) mod clones;
 pub(super) mod drills;
@@ -38,5 +39,5 @@ pub(super) mod status;
 pub(super) mod verify;
 pub(super) mod volumes;
 
-use super::refused::Refused;
 use super::step::{Context, Next, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
+use crate::refused::Refused;

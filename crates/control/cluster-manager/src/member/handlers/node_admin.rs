@@ -40,7 +40,7 @@ pub(super) fn removal(cx: &Context<'_>, node: &Node) -> Result<RemoveNode, Refus
         let message = format!(
             "storage node `{}` is still needed: {}",
             node.name,
-            crate::drain::may_have_lost_blocks(volume)
+            crate::view::drain::may_have_lost_blocks(volume)
         );
         let hint = format!(
             "start it again; if its disk is gone, first overwrite the blocks and delete the snapshots that `quoin volume show {}` lists",
@@ -175,7 +175,7 @@ impl Leaving {
     }
 
     fn without_nodes(name: &str, cx: &Context<'_>) -> Option<Self> {
-        let machines = Machines::new(&cx.view());
+        let machines = Machines::from_reports(cx.state, cx.live);
         let machine = machines.all().iter().find(|one| one.name == name && one.nodes().next().is_none())?;
         let leaving = Self { managers: machine.managers(), ..Self::default() };
         (!leaving.managers.is_empty()).then_some(leaving)

@@ -9,7 +9,7 @@ use super::lookup::volume_of;
 use super::restore_plan::{describe, plan};
 use super::volumes::{settings_of, until_created};
 use super::{Context, Next, Refused, Step, Trigger, Until};
-use crate::excluded;
+use crate::view::excluded;
 use quoin_api::v1;
 use quoin_cluster::backups::{Job, JobStage, Task};
 use quoin_cluster::codec::Codec;

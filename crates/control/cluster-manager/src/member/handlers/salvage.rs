@@ -20,7 +20,7 @@ fn plan(request: &v1::SalvageVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Sa
     for (replica, _) in members.filter(|(replica, _)| cx.state.is_there(replica)) {
         cx.live.inspect(replica);
     }
-    let remains = Remains::of(cx.view(), volume);
+    let remains = Remains::of(cx.state, cx.live, volume);
     if !remains.is_known() && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::Decidable));
     }

@@ -4,11 +4,11 @@
 //! filesystems back. So they wait for the clients of every machine that is shutting down, too. A machine that shuts down
 //! alone does not wait, unless clients need it. This is only advice: the machine limits its wait itself.
 
-use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::machines::{Machine, Machines};
 use crate::member::step::{Context, Next, Step};
 use crate::stopping::Stopping;
+use crate::view::excluded::first_few;
 use quoin_api::v1;
 use quoin_cluster::{Process, Volume};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) fn report(
     request: &v1::ReportShutdownRequest,
     cx: &mut Context<'_>,
 ) -> Next<v1::ReportShutdownReply> {
-    let machines = Machines::new(&cx.view());
+    let machines = Machines::from_reports(cx.state, cx.live);
     // A machine that runs no role is in nobody's way.
     let wait_for = request.names.iter().find_map(|name| machines.called(name)).and_then(|own| {
         let waited = cx.live.record_shutdown(&own.id, request.has_disks);

@@ -9,8 +9,9 @@ use super::encryption::with_key;
 use super::lookup::{
     change_closed, changed_volume, id_of, referred_to, show, until_closed, until_unused, volume_of,
 };
-use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
-use crate::{capacity, excluded, lists};
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, capacity};
+use crate::lists;
+use crate::view::excluded;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{

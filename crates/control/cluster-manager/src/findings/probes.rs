@@ -5,12 +5,10 @@
 //! gateways must confirm it. All other failures are left to `links`. Any success clears a node. A probe that was ordered
 //! before a restart may have found the node down, so its failure says nothing about the address.
 
-use super::Duty;
+use super::Fault;
 use crate::live::{Live, Presence};
-use crate::view::View;
-use crate::view::faults::Fault;
 use quoin_api::v1;
-use quoin_cluster::{ClusterTime, Command, Node};
+use quoin_cluster::{ClusterTime, Node, State};
 use quoin_types::random::Random;
 use quoin_types::{GatewayId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,9 +57,9 @@ struct Failing {
     is_certain: bool,
 }
 
-impl Duty for Probes {
+impl Probes {
     /// Judges the failures so far, and assigns the probes that are due.
-    fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
+    pub(crate) fn examine(&mut self, state: &State, live: &Live) {
         let probers: Vec<(&GatewayId, &str)> = probers(live).collect();
         self.assigned.retain(|gateway, _| live.gateway_presence(gateway) == Presence::Online);
         // An absent node cannot be reached anyway, and without gateways nobody would notice that a fault has ended.
@@ -92,11 +90,8 @@ impl Duty for Probes {
             self.nodes.insert(node.id, target);
         }
         self.add_controls(live);
-        Vec::new()
     }
-}
 
-impl Probes {
     /// Takes the results in a gateway's heartbeat.
     pub(crate) fn record(
         &mut self,

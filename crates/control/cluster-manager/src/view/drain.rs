@@ -1,7 +1,6 @@
 //! How far storage nodes are drained, and why some copies cannot leave them, in words.
 
-use crate::excluded;
-use crate::view::View;
+use crate::view::{View, excluded};
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Obstacle;
 use quoin_cluster::{Node, Placement, Replica, Segment, Volume};

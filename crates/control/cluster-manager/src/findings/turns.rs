@@ -3,10 +3,8 @@
 //! Gateways keep asking until they get their turn, so a new leader needs none of this memory. Nor does safety depend on
 //! it: every turn has a new epoch, which shuts out the one before.
 
-use super::Duty;
-use super::stewards::is_hopeless;
+use super::is_hopeless;
 use crate::live::{Live, Presence};
-use crate::view::View;
 use quoin_cluster::commands::NameSuccessor;
 use quoin_cluster::{Attachment, ClusterTime, Command, State, Volume};
 use quoin_types::{Epoch, GatewayId, VolumeId, mark};
@@ -74,9 +72,9 @@ struct Penalty {
     level: usize,
 }
 
-impl Duty for Turns {
+impl Turns {
     /// Takes the place from successors that no longer ask.
-    fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
+    pub(crate) fn examine(&mut self, state: &State, live: &Live) -> Vec<Command> {
         self.0.retain(|id, queue| {
             let Some(volume) = state.volumes().get(id) else { return false };
             queue.tidy(volume, live.now());
@@ -96,9 +94,7 @@ impl Duty for Turns {
         };
         state.tended_volumes().filter(has_given_up).take(AT_ONCE).map(clear).collect()
     }
-}
 
-impl Turns {
     /// A gateway that may open a shared volume asks for a turn.
     pub(crate) fn ask(
         &mut self,
@@ -119,7 +115,7 @@ impl Turns {
     }
 
     /// Whether a volume's gateway has had it long enough for a local copy to follow.
-    pub(super) fn is_settled(&self, live: &Live, volume: &Volume) -> bool {
+    pub(crate) fn is_settled(&self, live: &Live, volume: &Volume) -> bool {
         let age = self.0.get(&volume.id).map_or(live.led_for(), |queue| queue.age_of_turn(live));
         !volume.settings.shared || age >= SETTLED_AFTER
     }

@@ -1,11 +1,10 @@
 //! What a round has found out about each policy, for `quoin status`, the metrics and the events.
 
-use crate::view::View;
-use quoin_cluster::commands::Note;
+use crate::live::Live;
 use quoin_cluster::planner::policies::{self, Obstacle, Standing};
 use quoin_cluster::policy::{self, Policy};
 use quoin_cluster::rules::GROUP_MEMBERS_MAX;
-use quoin_cluster::{ClusterTime, Command, State, Volume};
+use quoin_cluster::{State, Volume};
 use quoin_types::{NodeId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +15,9 @@ const GRACE: Duration = Duration::from_secs(10 * 60);
 const UPLOAD_GRACE: Duration = Duration::from_secs(6 * 3600);
 /// For how long a volume must have been due to be late. Its snapshot can be old through nobody's fault: it has just come
 /// under the policy, or is used again after months, or the clock has jumped.
-const WAITED_MIN: Duration = Duration::from_secs(30);
+pub(crate) const WAITED_MIN: Duration = Duration::from_secs(30);
 /// How many late volumes of a policy are named, and how many labels that have no effect.
 const NAMED_MAX: usize = 20;
-
-const LATE: &str = "policy_late";
-const CAUGHT_UP: &str = "policy_caught_up";
 
 /// What a volume that is due waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,13 +58,13 @@ pub(crate) struct Survey {
     /// A volume for each policy that some label names to no effect: it does not exist, or the value means nothing.
     pub(crate) idle_labels: BTreeMap<String, VolumeId>,
     /// The volumes of each policy for a group; one too many if it is too large.
-    pub(super) members: BTreeMap<String, Vec<VolumeId>>,
+    pub(crate) members: BTreeMap<String, Vec<VolumeId>>,
     /// How many more it has.
     surplus: BTreeMap<String, u64>,
 }
 
 impl Survey {
-    pub(super) fn check_labels(&mut self, state: &State, volume: &Volume) {
+    pub(crate) fn check_labels(&mut self, state: &State, volume: &Volume) {
         for (name, value) in policy::named_in(&volume.settings.labels) {
             let is_known = state.policies().contains_key(name);
             let is_idle = if is_known { !matches!(value, "true" | "false") } else { value == "true" };
@@ -78,7 +74,7 @@ impl Survey {
         }
     }
 
-    pub(super) fn add_member(&mut self, policy: &Policy, volume: VolumeId) {
+    pub(crate) fn add_member(&mut self, policy: &Policy, volume: VolumeId) {
         let members = self.members.entry(policy.name.clone()).or_default();
         if members.len() <= GROUP_MEMBERS_MAX {
             members.push(volume);
@@ -88,7 +84,7 @@ impl Survey {
     }
 
     /// Counts the volumes that groups had too many. They are late when the others are.
-    pub(super) fn add_surplus(&mut self) {
+    pub(crate) fn add_surplus(&mut self) {
         for (policy, count) in std::mem::take(&mut self.surplus) {
             let findings = self.policies.entry(policy).or_default();
             findings.volumes += count;
@@ -97,9 +93,10 @@ impl Survey {
     }
 
     /// Counts a volume. If it is due, `wait` says what it waits for, and since how long.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
-        view: View<'_>,
+        state: &State,
+        live: &Live,
         policy: &Policy,
         volume: &Volume,
         standing: Standing,
@@ -112,13 +109,13 @@ impl Survey {
             return;
         }
         let begun = policy.created_unix_ms.max(volume.created_unix_ms);
-        let last = match policies::last_taken(view.state, policy, volume) {
+        let last = match policies::last_taken(state, policy, volume) {
             Some(taken) => taken,
             // A first backup takes long, and may be due because an old volume has just come under an old policy.
             None if standing == Standing::Uploading => u64::MAX,
             None => begun,
         };
-        let mut age = Duration::from_millis(view.live.surroundings().unix_ms.saturating_sub(last));
+        let mut age = Duration::from_millis(live.surroundings().unix_ms.saturating_sub(last));
         let every = Duration::from_secs(policy.every_seconds);
         match wait.filter(|(_, waited)| *waited >= WAITED_MIN) {
             None => age = age.min(every),
@@ -134,39 +131,4 @@ impl Survey {
         }
         findings.age = findings.age.max(age);
     }
-}
-
-/// Records an event when a policy falls behind, and when it has caught up.
-#[derive(Debug, Default)]
-pub(super) struct Announcer {
-    /// When this leader completed its first round.
-    since: Option<ClusterTime>,
-    /// Whether each policy is late, according to the events.
-    is_late: BTreeMap<String, bool>,
-}
-
-impl Announcer {
-    pub(super) fn events(&mut self, view: View<'_>, survey: &Survey) -> Vec<Command> {
-        let (state, mut events) = (view.state, Vec::new());
-        // A new leader takes that long to find that a volume is late.
-        let knows_all = view.now().since(*self.since.get_or_insert(view.now())) > WAITED_MIN * 2;
-        self.is_late.retain(|name, _| state.policies().contains_key(name));
-        for name in state.policies().keys() {
-            let was_late = self.is_late.entry(name.clone()).or_insert_with(|| was_late(state, name));
-            let (kind, text) = match survey.policies.get(name).and_then(|found| view.lateness(name, found)) {
-                Some(remark) if !*was_late => (LATE, remark.text),
-                None if *was_late && knows_all => (CAUGHT_UP, format!("policy {name} has caught up")),
-                _ => continue,
-            };
-            *was_late = kind == LATE;
-            events.push(Note { kind: kind.to_owned(), subject: name.clone(), text, always: true }.into());
-        }
-        events
-    }
-}
-
-fn was_late(state: &State, policy: &str) -> bool {
-    let about_it = state.events().after(0).rev().filter(|event| event.subject == policy);
-    let mut kinds = about_it.map(|event| event.kind.as_str());
-    kinds.find(|kind| [LATE, CAUGHT_UP, "policy_created"].contains(kind)) == Some(LATE)
 }

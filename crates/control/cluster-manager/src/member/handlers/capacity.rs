@@ -1,8 +1,10 @@
 //! How large a volume can be, new or grown, and what keeps it from being larger.
 
-use crate::member::{Refused, referred_to, replicas_or_default};
-use crate::view::View;
-use crate::{excluded, problems};
+use super::Refused;
+use super::lookup::referred_to;
+use super::volumes::replicas_or_default;
+use crate::problems;
+use crate::view::{View, excluded};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::planner::away::Away;
@@ -15,7 +17,10 @@ use quoin_types::limits::VOLUME_BYTES_MAX;
 ///
 /// # Errors
 /// No volume can have that many copies, or the one that is to grow does not exist.
-pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
+pub(super) fn find(
+    view: &View<'_>,
+    request: v1::GetCapacityRequest,
+) -> Result<Option<v1::Capacity>, Refused> {
     let replicas = match request.replicas {
         0 if view.state.is_pair_with_witness() => 2,
         given => replicas_or_default(given),

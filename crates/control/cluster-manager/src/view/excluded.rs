@@ -1,7 +1,7 @@
 //! Which storage nodes cannot take a copy of a volume, and why, in words.
 
 use crate::live::{NodeReport, Presence};
-use crate::member::Refused;
+use crate::refused::Refused;
 use crate::view::View;
 use quoin_api::v1::ReplicaLimit;
 use quoin_cluster::{Mode, Node, Placement, Refusal};

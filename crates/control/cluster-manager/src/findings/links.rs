@@ -3,12 +3,10 @@
 //! `probes` blames a node only if gateways that reach others agree. That misses a cable between two machines, and a
 //! firewall on all of them. A cut link blames neither end, so neither counts as failed.
 
-use super::Duty;
 use super::probes::{ERROR_CHARS_MAX, PROBE_EVERY, probers};
 use crate::live::{Live, Presence};
-use crate::view::View;
 use quoin_api::v1;
-use quoin_cluster::{ClusterTime, Command, Node, State};
+use quoin_cluster::{ClusterTime, Node, State};
 use quoin_types::random::Random;
 use quoin_types::{GatewayId, NodeId};
 use std::collections::BTreeMap;
@@ -50,8 +48,8 @@ struct Failing {
     is_cut: bool,
 }
 
-impl Duty for Links {
-    fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
+impl Links {
+    pub(crate) fn examine(&mut self, state: &State, live: &Live) {
         let is_online = |node: &&Node| live.node_presence(node) == Presence::Online;
         let nodes: Vec<&Node> = state.nodes().values().filter(is_online).collect();
         let slowdown = probers(live).count().div_ceil(GATEWAYS_PER_NODE * nodes.len().max(1));
@@ -78,7 +76,6 @@ impl Duty for Links {
             }
             self.gateways.insert(gateway.clone(), reach);
         }
-        Vec::new()
     }
 }
 
