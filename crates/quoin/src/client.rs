@@ -1,8 +1,8 @@
 //! How commands reach the cluster managers.
 
-use crate::cli::{ClientArgs, Output};
-use crate::dev::layout::Layout;
-use crate::dev::state::State;
+use crate::common_args::{ClientArgs, Output};
+use crate::dev_cluster::layout::Layout;
+use crate::dev_cluster::state::State;
 use crate::failure::Failure;
 use crate::identity::{self, Identity};
 use crate::installed;

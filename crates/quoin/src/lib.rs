@@ -1,14 +1,27 @@
 //! `quoin`: every role of the cluster and every command for its operator, in one binary.
 //!
-//! This crate decides nothing about storage: the roles are libraries, and the commands ask the cluster managers. It is not
-//! optimized, even in a release, so loops over data belong in other crates.
+//! This crate parses, asks and prints. It decides nothing about storage: the roles are libraries, the commands ask the cluster
+//! managers, and `quoin_restore` chooses backups. It is not optimized, even in a release, so loops over data belong in other
+//! crates.
+//!
+//! Each module uses only those that come before it here:
+//!
+//! 1. What all commands share: `failure`, `common_args`, `runtime`, the `view` of answers, and the roles' `options`.
+//! 2. This machine: its `files`, `fstab`, `systemd` and `transient` directories, what is `installed`, the user's `identity`,
+//!    and a `dev_cluster`.
+//! 3. The `client` of the managers, the start of `roles`, and the `check` of their settings.
+//! 4. Each `command`.
+//! 5. `cli`, which reads the command line and dispatches it.
 
 mod check;
 mod cli;
 mod client;
 mod command;
-mod dev;
+mod common_args;
+mod dev_cluster;
 mod failure;
+mod files;
+mod fstab;
 mod identity;
 mod installed;
 #[cfg(test)]
@@ -17,6 +30,7 @@ mod options;
 #[cfg(test)]
 mod released;
 mod roles;
+mod runtime;
 mod systemd;
 mod transient;
 mod view;
@@ -37,10 +51,10 @@ pub fn run() -> ExitCode {
     let parsed = cli::parse(&mut cli::program(), &words);
     let result = match parsed {
         Ok((Cli { command: Command::Status(args) }, _)) if args.check => return status_check::run(&args),
-        Ok((cli, matches)) => command::run(cli, &matches),
+        Ok((cli, matches)) => cli::run(cli, &matches),
         // `--help` and `--version` come as errors, too; clap knows how to print them.
         Err(error) if !error.use_stderr() => error.exit(),
-        Err(error) if status_check::is_meant_by(&words) => {
+        Err(error) if status_check::is_meant_by(&cli::program(), &words) => {
             return status_check::refuse(&error.into(), as_json);
         }
         Err(error) => Err(Failure::from(error)),

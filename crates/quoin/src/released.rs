@@ -187,5 +187,5 @@ fn the_file_of_a_released_console_is_accepted() {
     let words =
         ["quoin", "console", "--config", path, "--check-config", "--settings-only"].map(OsString::from);
     let (cli, matches) = parse(&mut built(), &words).unwrap();
-    assert_eq!(crate::command::run(cli, &matches), Ok(()));
+    assert_eq!(crate::cli::run(cli, &matches), Ok(()));
 }

@@ -1,7 +1,7 @@
 //! Finds out whether a directory or a disk is likely to be empty or gone after a reboot. It changes nothing, and what it
 //! cannot find out counts as lasting.
 
-use crate::command::install::fstab;
+use crate::fstab;
 use quoin_attach::device::Backend;
 use quoin_attach::mounts::Table;
 use rustix::fs::{major, minor};

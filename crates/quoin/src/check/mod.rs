@@ -10,21 +10,11 @@ mod unit;
 pub(crate) use machine::Machine;
 
 use crate::failure::{Failure, Kind};
+use crate::options::CheckArgs;
 use crate::{installed, transient, view};
-use clap::Args;
 use std::fmt::Display;
 use std::path::Path;
 use unit::{Provided, Unit};
-
-#[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct CheckArgs {
-    /// Check the settings and the files and ports that they name, without starting or changing anything
-    #[arg(long)]
-    pub(crate) check_config: bool,
-    /// With --check-config, leave out the files and ports, because the settings are for another machine
-    #[arg(long, env = "QUOIN_SETTINGS_ONLY", requires = "check_config")]
-    settings_only: bool,
-}
 
 /// A role's configuration.
 pub(crate) trait Check {

@@ -2,11 +2,11 @@
 
 use super::machine::{files_in, permitted};
 use super::{Check, Machine, tolerate};
-use crate::command::block_on;
 use crate::failure::{Failure, Kind};
 use crate::options::gateway::check_access_files;
 use crate::options::manager::check_ca;
 use crate::roles::UNEXPECTED_SOCKET_HINT;
+use crate::runtime::block_on;
 use quoin_backup_shell::Location;
 use quoin_gateway_shell::ListenAddress;
 use quoin_identity::IdentityFile;

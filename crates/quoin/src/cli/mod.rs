@@ -1,18 +1,22 @@
 //! The top level of the command line, which is a contract (docs/reference/cli.md). Subcommands are declared in the
 //! folders of [`command`].
 
+mod dispatch;
 mod examples;
 mod help;
 mod spelling;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use dispatch::run;
+
+use crate::command;
+use crate::common_args::WithClient;
 use crate::options::RoleArgs;
 use crate::options::manager::ManagerOptions;
 use crate::options::mover::MoverOptions;
 use crate::options::storage_node::StorageNodeOptions;
-use crate::{command, dev};
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 
 /// All commands, with their whole help.
@@ -48,7 +52,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a whole cluster on this machine, for trials and development
-    Dev(dev::DevArgs),
+    Dev(command::dev::DevArgs),
     /// Start a new cluster on this machine, and print a token for the next ones
     Init(command::install::init::InitArgs),
     /// Add this machine to a cluster, with a token
@@ -118,37 +122,4 @@ pub(crate) enum Command {
     /// While this machine shuts down, unmount its volumes and wait for the machines that need it
     #[command(name = command::shutdown::COMMAND, hide = true)]
     BeforeShutdown(command::shutdown::ShutdownArgs),
-}
-
-/// The output format.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
-pub(crate) enum Output {
-    /// For people
-    #[default]
-    Table,
-    /// For scripts
-    Json,
-}
-
-/// The arguments of every command that asks the cluster managers.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct ClientArgs {
-    /// The output format, also for errors
-    #[arg(long, value_enum, default_value_t, global = true, help_heading = "Common options")]
-    pub(crate) output: Output,
-    /// The cluster managers: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
-    #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR", global = true, help_heading = "Common options")]
-    pub(crate) manager: Option<String>,
-    /// An identity file, or the CA's file [default: from `quoin login`, the dev cluster, or the roles in /etc/quoin]
-    #[arg(id = "client_identity", long = "identity", env = "QUOIN_IDENTITY", value_name = "FILE")]
-    #[arg(global = true, help_heading = "Common options")]
-    pub(crate) identity: Option<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct WithClient<C: Subcommand> {
-    #[command(flatten)]
-    pub(crate) client: ClientArgs,
-    #[command(subcommand)]
-    pub(crate) command: C,
 }

@@ -1,6 +1,5 @@
 //! `quoin completions`.
 
-use crate::cli;
 use crate::failure::Failure;
 use crate::view;
 use clap::Args;
@@ -12,8 +11,8 @@ pub(crate) struct CompletionsArgs {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &CompletionsArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &CompletionsArgs, mut program: clap::Command) -> Result<(), Failure> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut cli::program(), "quoin", &mut script);
+    clap_complete::generate(args.shell, &mut program, "quoin", &mut script);
     view::print(&String::from_utf8_lossy(&script)).map(drop)
 }

@@ -1,7 +1,7 @@
 //! `quoin events`.
 
-use crate::cli::ClientArgs;
 use crate::client::{Client, Cluster};
+use crate::common_args::ClientArgs;
 use crate::failure::{Failure, Kind};
 use crate::view;
 use clap::Args;

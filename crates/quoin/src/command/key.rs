@@ -1,6 +1,6 @@
 //! `quoin key`. It works on files, and needs no cluster.
 
-use crate::cli::WithClient;
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Subcommand;
@@ -17,7 +17,7 @@ pub(crate) enum Command {
     },
 }
 
-pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
     match command {
         Command::Generate { to } => generate(&to)?.print(client.output),
     }

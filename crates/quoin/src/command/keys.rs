@@ -1,7 +1,7 @@
 //! The keys of encrypted volumes, for commands that read data without a gateway.
 
 use crate::client::DEV_DIR;
-use crate::dev::layout::KEYS_DIR;
+use crate::dev_cluster::layout::KEYS_DIR;
 use crate::failure::Failure;
 use crate::installed;
 use clap::Args;

@@ -1,7 +1,7 @@
 //! `quoin login`.
 
-use crate::cli::ClientArgs;
 use crate::client::{self, DEV_DIR};
+use crate::common_args::ClientArgs;
 use crate::failure::{Failure, Kind};
 use crate::options::membership::{is_token, not_a_file};
 use crate::view::Report;
@@ -23,7 +23,7 @@ pub(crate) struct LoginArgs {
     join_ca: Option<PathBuf>,
 }
 
-pub(super) async fn run(args: LoginArgs) -> Result<(), Failure> {
+pub(crate) async fn run(args: LoginArgs) -> Result<(), Failure> {
     if is_token(&args.token.to_string_lossy()) {
         return Err(not_a_file("`quoin login`"));
     }

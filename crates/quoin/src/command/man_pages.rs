@@ -1,6 +1,5 @@
 //! `quoin man-pages`, for those who build packages.
 
-use crate::cli;
 use crate::failure::Failure;
 use clap::Args;
 use std::path::PathBuf;
@@ -12,8 +11,8 @@ pub(crate) struct ManPagesArgs {
     directory: PathBuf,
 }
 
-pub(crate) fn run(args: &ManPagesArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &ManPagesArgs, program: clap::Command) -> Result<(), Failure> {
     let directory = &args.directory;
-    clap_mangen::generate_to(cli::program(), directory)
+    clap_mangen::generate_to(program, directory)
         .map_err(|error| Failure::io(format_args!("write manual pages into {}", directory.display()), &error))
 }

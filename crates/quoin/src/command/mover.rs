@@ -14,7 +14,7 @@ const HINT: &str =
 const REPOSITORIES_MAX: usize = 256;
 
 /// Like any role, but its file also has the repositories.
-pub(super) fn run(args: RoleArgs<MoverOptions>, matches: &ArgMatches) -> Result<(), Failure> {
+pub(crate) fn run(args: RoleArgs<MoverOptions>, matches: &ArgMatches) -> Result<(), Failure> {
     if args.check.check_config {
         let file = args.config.clone();
         return check::run(args.check, file.as_deref(), || {

@@ -1,8 +1,8 @@
 //! `quoin quota`.
 
 use super::answer;
-use crate::cli::WithClient;
 use crate::client::Cluster;
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::{Report, table};
@@ -54,7 +54,7 @@ fn percent(text: &str) -> Result<Limit, String> {
     number.map(|percent| Limit(Some(percent))).map_err(|_| "give a number such as 200%, or none".to_owned())
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| {
         let set =
             async |prefix, bytes| client.ask(Cluster::set_quota, SetQuotaRequest { prefix, bytes }).await;

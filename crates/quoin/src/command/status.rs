@@ -3,8 +3,8 @@
 use super::local_disks;
 use super::wait::{Progress, wait_until};
 use super::watch::watch;
-use crate::cli::ClientArgs;
 use crate::client::{Client, Cluster};
+use crate::common_args::ClientArgs;
 use crate::failure::{Failure, Kind};
 use crate::units::duration::Period;
 use crate::view::{Report, json, status};

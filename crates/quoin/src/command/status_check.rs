@@ -1,10 +1,11 @@
 //! `quoin status --check`, a plugin for Nagios and its relatives. Whatever happens, it ends in time, with one line on
 //! stdout and one of their exit codes: our own 2 for bad usage would wake somebody up.
 
-use super::{block_on, local_disks, status};
-use crate::cli::{self, ClientArgs, Output};
+use super::{local_disks, status};
 use crate::client::Client;
+use crate::common_args::{ClientArgs, Output};
 use crate::failure::{Failure, Kind};
+use crate::runtime::block_on;
 use crate::view::Report;
 use quoin_alerts::{Check, Level};
 use std::ffi::OsString;
@@ -48,8 +49,7 @@ async fn check(args: &ClientArgs) -> Result<Check, Failure> {
 }
 
 /// Whether a command line that clap has refused was meant as a check.
-pub(crate) fn is_meant_by(words: &[OsString]) -> bool {
-    let program = cli::program();
+pub(crate) fn is_meant_by(program: &clap::Command, words: &[OsString]) -> bool {
     let command = words.iter().skip(1).find(|word| program.find_subcommand(word).is_some());
     command.is_some_and(|word| word == "status")
         && words.iter().any(|word| word.to_string_lossy().split('=').next() == Some("--check"))

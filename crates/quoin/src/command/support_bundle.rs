@@ -3,8 +3,8 @@
 use super::status::no_leader;
 use super::volume::{lookup, why_slow};
 use super::wait::Progress;
-use crate::cli::ClientArgs;
 use crate::client::{Client, Cluster};
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::paint::Paint;
@@ -39,7 +39,7 @@ pub(crate) struct BundleArgs {
     volume: Option<String>,
 }
 
-pub(super) fn run(args: &BundleArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &BundleArgs) -> Result<(), Failure> {
     super::answer(&args.client, async |client| {
         if let Some(path) = args.to.as_ref().filter(|path| path.exists()) {
             return Err(Failure::failed(format!("{} exists already", path.display()))

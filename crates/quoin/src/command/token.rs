@@ -1,8 +1,8 @@
 //! `quoin token`.
 
 use super::answer;
-use crate::cli::WithClient;
 use crate::client::{Client, Cluster};
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use crate::units::duration::{Period, human};
 use crate::view::{Report, table, words};
@@ -56,7 +56,7 @@ fn roles() -> impl TypedValueParser<Value = Role> {
     PossibleValuesParser::new(roles.map(Role::name)).try_map(|name| name.parse::<Role>())
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| {
         client.insist_on_tls()?;
         match args.command {

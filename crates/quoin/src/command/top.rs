@@ -1,8 +1,8 @@
 //! `quoin top`.
 
 use super::watch::watch;
-use crate::cli::ClientArgs;
 use crate::client::{Client, Cluster};
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::view::{Report, json, performance};
 use clap::{Args, ValueEnum};
@@ -42,7 +42,7 @@ enum Sort {
     Latency,
 }
 
-pub(super) async fn run(args: TopArgs) -> Result<(), Failure> {
+pub(crate) async fn run(args: TopArgs) -> Result<(), Failure> {
     let client = &Client::new(&args.client)?;
     let report = async || if args.nodes { disks(client, &args).await } else { volumes(client, &args).await };
     match args.once {

@@ -1,6 +1,6 @@
 //! Waiting for the cluster, and showing progress meanwhile.
 
-use crate::cli::Output;
+use crate::common_args::Output;
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use clap::Args;

@@ -7,6 +7,7 @@
 pub(crate) mod attach_daemon;
 pub(crate) mod csi_controller;
 pub(crate) mod csi_node;
+mod declared_policies;
 pub(crate) mod file;
 pub(crate) mod gateway;
 pub(crate) mod harmless;
@@ -14,13 +15,13 @@ pub(crate) mod manager;
 pub(crate) mod membership;
 pub(crate) mod mover;
 pub(crate) mod operator;
+pub(crate) mod policy;
 pub(crate) mod setting;
 pub(crate) mod storage_node;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod value;
 
-use crate::check::{Check, CheckArgs};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use clap::ArgMatches;
@@ -99,13 +100,23 @@ pub(crate) trait Options: DeserializeOwned {
 /// A role's options with all layers merged. Their text is a configuration file.
 pub(crate) trait Settings: Display {
     /// What the role is started with.
-    type Config: Check;
+    type Config;
 
     /// A table in the role's file that somebody else reads, and that may tempt people to put secrets into the file.
     const OTHER_TABLE: Option<&'static str> = None;
 
     /// The role's configuration and logging. Names the option whose value is bad.
     fn resolve(&self) -> Result<(Self::Config, Logging), Failure>;
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct CheckArgs {
+    /// Check the settings and the files and ports that they name, without starting or changing anything
+    #[arg(long)]
+    pub(crate) check_config: bool,
+    /// With --check-config, leave out the files and ports, because the settings are for another machine
+    #[arg(long, env = "QUOIN_SETTINGS_ONLY", requires = "check_config")]
+    pub(crate) settings_only: bool,
 }
 
 /// A role's command line: its options, and the file with the others.

@@ -64,7 +64,7 @@ impl Value for Policies {
     const HINT: &'static str = "the keys of each policy are the flags of `quoin policy set`";
 
     fn read(text: &str) -> Result<Self, String> {
-        crate::command::policy::read_declared(text).map(Self)
+        super::declared_policies::read(text).map(Self)
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) mod table;
 
 pub(crate) use quoin_diagnosis::states as words;
 
-use crate::cli::Output;
+use crate::common_args::Output;
 use crate::failure::Failure;
 use std::io::{self, Write};
 

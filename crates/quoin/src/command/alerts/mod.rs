@@ -6,7 +6,7 @@ mod round;
 mod settings;
 
 use super::install::output_of;
-use crate::cli::{Output, WithClient};
+use crate::common_args::{Output, WithClient};
 use crate::failure::Failure;
 use crate::view::Report;
 use crate::{check, installed, systemd};

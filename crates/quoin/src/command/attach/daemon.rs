@@ -1,10 +1,11 @@
 //! `quoin attach-daemon`: serves all disks of this machine, or checks that a daemon does.
 
+use crate::command::run_role;
 use crate::command::wait::{time_limit, wait_until};
-use crate::command::{block_on, run_role};
 use crate::failure::{Failure, Kind};
 use crate::options::RoleArgs;
 use crate::options::attach_daemon::AttachDaemonOptions;
+use crate::runtime::block_on;
 use crate::units::duration::Period;
 use crate::{roles, view};
 use clap::{ArgMatches, Args};

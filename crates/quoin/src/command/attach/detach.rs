@@ -3,8 +3,8 @@
 use super::error::failure;
 use super::publication::{PublicationArgs, Publisher, WAIT_DEFAULT, exclude_others, keep_trying};
 use super::{GatewayFlag, devices};
-use crate::cli::Output;
 use crate::command::wait::{Deadline, wait_until};
+use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
 use crate::units::duration::Period;
 use crate::view::Report;

@@ -1,8 +1,8 @@
 //! `quoin devices`: lists the volumes that are disks of this machine.
 
 use super::publication::keep_trying;
-use crate::cli::Output;
 use crate::command::wait::Deadline;
+use crate::common_args::Output;
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;

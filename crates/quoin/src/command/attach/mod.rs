@@ -19,8 +19,8 @@ mod unit;
 
 pub(super) use options::GatewayFlag;
 
-use super::block_on;
 use crate::failure::Failure;
+use crate::runtime::block_on;
 use clap::{ArgMatches, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -46,7 +46,7 @@ pub(crate) enum Command {
 }
 
 /// `matches` are those of the command.
-pub(super) fn run(command: Command, matches: &ArgMatches) -> Result<(), Failure> {
+pub(crate) fn run(command: Command, matches: &ArgMatches) -> Result<(), Failure> {
     match command {
         Command::Attach(args) => block_on(disk::run(args)),
         Command::Detach(args) => block_on(detach::run(&args))?.print(args.output),

@@ -1,8 +1,8 @@
 //! Mounts that come back at every boot: their lines in `/etc/fstab`, which the [`helper`](super::helper) carries out.
 
-use crate::command::install::fstab::{self, Entry};
 use crate::command::install::output_of;
 use crate::failure::Failure;
+use crate::fstab::{self, Entry};
 use crate::systemd::{self, systemctl};
 use quoin_attach::mounts;
 use std::path::Path;

@@ -2,10 +2,10 @@
 
 use super::options::GATEWAY_DEFAULT;
 use super::temporary::ManagerArgs;
-use crate::cli::Output;
 use crate::client::{Client, Cluster};
 use crate::command::volume::lookup;
 use crate::command::wait::{Deadline, wait_until};
+use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
 use crate::installed;
 use crate::units::duration::Period;

@@ -1,10 +1,10 @@
 //! The clones through which snapshots are mounted. A snapshot of a mounted filesystem has a journal to replay, which
 //! takes a writable disk. Mounting it without that can hide files that were synced.
 
-use crate::cli::{ClientArgs, Output};
 use crate::client::{Client, Cluster};
 use crate::command::volume::lookup;
 use crate::command::wait::wait_until;
+use crate::common_args::{ClientArgs, Output};
 use crate::failure::Failure;
 use clap::Args;
 use quoin_api::v1::{self, VolumeState};

@@ -1,9 +1,10 @@
 //! `quoin backup check`.
 
 use super::lookup::{BackupName, Found};
-use crate::cli::Output;
 use crate::command::wait::Progress;
+use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
+use crate::options::policy::per_million;
 use crate::units::size::Size;
 use crate::view::Report;
 use clap::Args;
@@ -20,12 +21,6 @@ pub(crate) struct CheckArgs {
     /// How much of the data to read, chosen at random
     #[arg(long, value_name = "PERCENT", default_value = "100%", value_parser = per_million)]
     sample: u32,
-}
-
-pub(crate) fn per_million(text: &str) -> Result<u32, &'static str> {
-    let percent = text.strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
-    let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
-    percent.map(|percent| (percent * 10_000.0).ceil() as u32).ok_or("write it like 5%, from 0% to 100%")
 }
 
 pub(super) async fn run(args: &CheckArgs, output: Output) -> Result<(), Failure> {

@@ -2,10 +2,10 @@
 
 use super::check::{BAR, damage_json, damage_text, lost_or_deleted};
 use super::lookup::{BackupName, Found};
-use crate::cli::Output;
 use crate::command::image::Image;
 use crate::command::keys::KeyFlags;
 use crate::command::wait::Progress;
+use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
 use crate::units::size::Size;
 use crate::view::Report;

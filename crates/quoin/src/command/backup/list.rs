@@ -2,9 +2,9 @@
 
 use super::lookup::warn_of;
 use super::{RepositoryArgs, movers};
-use crate::cli::ClientArgs;
 use crate::client::Client;
 use crate::command::wait::Progress;
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;

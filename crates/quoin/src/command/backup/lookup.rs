@@ -1,10 +1,10 @@
 //! Finds backups by the names of their volumes.
 
 use super::RepositoryArgs;
-use crate::cli::Output;
 use crate::command::keys::KeyFlags;
 use crate::command::terminal::Terminal;
 use crate::command::wait::Progress;
+use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
 use clap::Args;
 use quoin_backup::{Backup, Error, Repository, Series};

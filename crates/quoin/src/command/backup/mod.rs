@@ -18,12 +18,10 @@ mod serve;
 mod setup;
 mod unpin;
 
-pub(super) use check::per_million;
-
-use super::block_on;
-use crate::cli::WithClient;
 use crate::client::Client;
+use crate::common_args::WithClient;
 use crate::failure::{Failure, Kind};
+use crate::runtime::block_on;
 use crate::units::duration::Period;
 use clap::{Args, Subcommand};
 use quoin_backup::{Cause, Error, Repository};
@@ -67,7 +65,7 @@ pub(crate) enum Command {
     Check(check::CheckArgs),
 }
 
-pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
     let output = client.output;
     block_on(async {
         match command {

@@ -1,8 +1,8 @@
 //! `quoin backup serve`.
 
 use super::lookup::BackupName;
-use crate::cli::Output;
 use crate::command::keys::KeyFlags;
+use crate::common_args::Output;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Args;

@@ -4,7 +4,7 @@ mod rename;
 mod usage;
 
 use super::answer;
-use crate::cli::WithClient;
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use clap::Subcommand;
 
@@ -16,7 +16,7 @@ pub(crate) enum Command {
     Usage(usage::UsageArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| match args.command {
         Command::Rename(args) => rename::run(client, args).await,
         Command::Usage(args) => usage::run(client, args).await,

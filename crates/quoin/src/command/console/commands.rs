@@ -1,9 +1,9 @@
 //! Runs the console's actions as the commands that it shows for them.
 
-use crate::cli::{Cli, Command};
 use crate::client::Client;
 use crate::command::support_bundle::Bundle;
 use crate::command::{backup, node, snapshot, volume};
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use clap::Parser;
 use quoin_console::{Commands, Trouble};
@@ -12,13 +12,20 @@ use tokio::runtime::Handle;
 
 pub(crate) struct CommandLine;
 
+/// The part of the command line that has such actions.
+#[derive(Parser)]
+enum Command {
+    Volume(WithClient<volume::Command>),
+    Snapshot(WithClient<snapshot::Command>),
+    Node(WithClient<node::Command>),
+    Backup(WithClient<backup::Command>),
+}
+
 fn parse(words: &[String]) -> Result<Command, Trouble> {
     // The rest of clap's text is about options, which a form does not have.
     let first_line =
         |error: clap::Error| Failure::from(error).message.lines().next().unwrap_or_default().to_owned();
-    Cli::try_parse_from(words)
-        .map(|cli| cli.command)
-        .map_err(|error| Trouble { message: first_line(error), hint: None })
+    Command::try_parse_from(words).map_err(|error| Trouble { message: first_line(error), hint: None })
 }
 
 impl Commands for CommandLine {
@@ -28,7 +35,6 @@ impl Commands for CommandLine {
 
     fn run(&self, words: &[String], managers: Managers) -> Result<String, Trouble> {
         let (command, client) = (parse(words)?, &Client::unattended(managers));
-        let unknown = || Err(Failure::bad_usage("the console does not run this command"));
         let report = Handle::current().block_on(async {
             match command {
                 Command::Volume(args) => volume::report(client, args.command).await,
@@ -37,9 +43,8 @@ impl Commands for CommandLine {
                 Command::Backup(args) => match args.command {
                     backup::Command::Create(args) => backup::create::run(client, args).await,
                     backup::Command::Restore(args) => backup::restore::run(client, &args).await,
-                    _ => unknown(),
+                    _ => Err(Failure::bad_usage("the console does not run this command")),
                 },
-                _ => unknown(),
             }
         });
         Ok(report?.text)

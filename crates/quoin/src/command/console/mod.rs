@@ -3,11 +3,11 @@
 mod commands;
 mod shared;
 
-use super::block_on;
-use crate::check::CheckArgs;
-use crate::cli::{ClientArgs, Output};
 use crate::client::{Client, Cluster};
+use crate::common_args::{ClientArgs, Output};
 use crate::failure::Failure;
+use crate::options::CheckArgs;
+use crate::runtime::block_on;
 use crate::view::Report;
 use clap::{ArgGroup, Args, Subcommand};
 use commands::CommandLine;
@@ -89,7 +89,7 @@ enum Command {
     },
 }
 
-pub(super) fn run(args: ConsoleArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: ConsoleArgs) -> Result<(), Failure> {
     let is_shared =
         args.shared.url.is_some() || args.shared.config.is_some() || args.shared.check.check_config;
     match args.command {

@@ -3,14 +3,14 @@
 use super::commands::CommandLine;
 use super::{LISTEN_DEFAULT, SharedArgs, bind};
 use crate::check::{self, Check, Machine};
-use crate::cli::ClientArgs;
 use crate::client::{self, DEV_DIR};
-use crate::command::block_on;
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::installed;
 use crate::options::file;
 use crate::options::membership::{is_token, not_a_file};
 use crate::options::setting::Text;
+use crate::runtime::block_on;
 use quoin_console::{Access, Address, Certificate, Console};
 use quoin_identity::IdentityFile;
 use quoin_rpc::Managers;

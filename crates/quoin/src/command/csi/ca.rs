@@ -3,8 +3,8 @@
 //! The pod does not mount the Secrets, because the first install has none yet, and the chart cannot make one that stays
 //! the same under tools that render it again and again.
 
-use crate::command::block_on;
 use crate::failure::Failure;
+use crate::runtime::block_on;
 use quoin_kubernetes::Kubernetes;
 use std::fs::OpenOptions;
 use std::io::{self, Write};

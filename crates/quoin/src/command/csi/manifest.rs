@@ -1,10 +1,10 @@
 //! `quoin csi manifest`: makes a snapshot or a volume known to Kubernetes, which did not create it.
 
 use super::objects::{self, fitted};
-use crate::cli::ClientArgs;
 use crate::client::Client;
 use crate::command::answer;
 use crate::command::volume::lookup;
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::view::Report;
 use quoin_api::v1::{Snapshot, SnapshotState, Volume};

@@ -1,8 +1,8 @@
 //! `quoin csi zone`: tells a pod the zone of its node, which the downward API of Kubernetes 1.34 cannot do.
 
-use crate::command::block_on;
 use crate::failure::Failure;
 use crate::options::value::{MachineName, Value};
+use crate::runtime::block_on;
 use quoin_kubernetes::Kubernetes;
 use std::path::PathBuf;
 

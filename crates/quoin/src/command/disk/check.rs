@@ -1,8 +1,8 @@
 //! `quoin disk check`: verifies everything on a disk that no process uses, without changing it.
 
 use super::offline;
-use crate::cli::Output;
 use crate::command::wait::Progress;
+use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
 use crate::units::size::Size;
 use crate::view::paint::{Mood, Paint};

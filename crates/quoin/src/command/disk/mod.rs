@@ -6,9 +6,10 @@ mod inventory;
 mod offline;
 mod replace;
 
-use super::{answer, block_on, install};
-use crate::cli::WithClient;
+use super::{answer, install};
+use crate::common_args::WithClient;
 use crate::failure::Failure;
+use crate::runtime::block_on;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
@@ -25,7 +26,7 @@ pub(crate) enum Command {
     Inventory(inventory::InventoryArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     let WithClient { client, command } = args;
     match command {
         Command::Add(args) => block_on(install::disk::add(args, &client)),

@@ -2,8 +2,8 @@
 //! nothing stays broken if this process dies.
 
 use crate::client::{Client, DEV_DIR, dev_cluster};
-use crate::dev::control::{self, Action};
-use crate::dev::layout::Layout;
+use crate::command::dev::control::{self, Action};
+use crate::dev_cluster::layout::Layout;
 use crate::failure::Failure;
 use crate::installed::have_one_in_common;
 use quoin_drill::{Caused, Fault, Kind, Member};

@@ -15,8 +15,8 @@ use super::attach::GatewayFlag;
 use super::backup::drill::command;
 use super::volume::create::SettingFlags;
 use super::wait::wait_until;
-use crate::cli::ClientArgs;
 use crate::client::Client;
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
@@ -139,7 +139,7 @@ impl DrillArgs {
     }
 }
 
-pub(super) async fn run(mut args: DrillArgs) -> Result<(), Failure> {
+pub(crate) async fn run(mut args: DrillArgs) -> Result<(), Failure> {
     // As a limit of the volume, it would delay requests, and that would count as a pause.
     let iops = args.volume.limits.iops.take().unwrap_or(IOPS_DEFAULT);
     if (1..IOPS_MIN).contains(&iops) {

@@ -1,7 +1,7 @@
 //! What a drill prints, and its exit code.
 
-use crate::cli::Output;
 use crate::command::wait::Progress;
+use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
 use crate::view::{self, Report, words};
 use quoin_api::v1;

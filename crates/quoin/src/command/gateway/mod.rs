@@ -4,7 +4,7 @@ mod forget;
 mod list;
 
 use super::{answer, run_role};
-use crate::cli::ClientArgs;
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::options::RoleArgs;
 use crate::options::gateway::GatewayOptions;
@@ -35,7 +35,7 @@ enum Command {
 }
 
 /// `matches` are those of `gateway`.
-pub(super) fn run(args: GatewayArgs, matches: &ArgMatches) -> Result<(), Failure> {
+pub(crate) fn run(args: GatewayArgs, matches: &ArgMatches) -> Result<(), Failure> {
     match args.command {
         None => run_role(args.role, matches, roles::gateway),
         Some(Command::List(client)) => answer(&client, list::run),

@@ -6,8 +6,8 @@ mod rotate;
 
 use super::answer;
 use super::wait::wait_until;
-use crate::cli::WithClient;
 use crate::client::{Client, Cluster};
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Subcommand;
@@ -47,7 +47,7 @@ pub(crate) enum Command {
     },
 }
 
-pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
     if let Command::Init { to } = &command {
         return init(to)?.print(client.output);
     }

@@ -1,10 +1,11 @@
 //! Carries out steps on this machine, and says what they are. It does not decide which are needed.
 
 use super::{CONFIG_DIR, StepArgs, settings};
-use crate::cli::Output;
 use crate::client::{Client, Cluster};
 use crate::command::wait::{Progress, wait_until};
+use crate::common_args::Output;
 use crate::failure::Failure;
+use crate::files::{cannot, read, replace};
 use crate::view::Report;
 use quoin_attach::filesystem::system;
 use quoin_disk::draft::{Draft, Options};
@@ -12,9 +13,9 @@ use quoin_rpc::is_unreachable;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::os::unix::fs::fchown;
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Response, Status};
@@ -204,44 +205,4 @@ pub(crate) fn output_of(program: &str, arguments: &[&str]) -> Result<String, Fai
         output.status,
         reason.trim()
     )))
-}
-
-pub(super) fn cannot(action: &str, path: &Path) -> impl Fn(io::Error) -> Failure + use<> {
-    let action = format!("{action} {}", path.display());
-    move |error| Failure::io(&action, &error)
-}
-
-/// The text of a file, if it exists.
-pub(super) fn read(path: &Path) -> Result<Option<String>, Failure> {
-    match quoin_input::read_text(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        text => text.map(|text| Some(text.to_string())).map_err(cannot("read", path)),
-    }
-}
-
-/// What a directory has, apart from what comes with an empty filesystem. One that does not exist has nothing.
-pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let listed: io::Result<Vec<PathBuf>> =
-        fs::read_dir(dir).and_then(|all| all.map(|entry| entry.map(|entry| entry.path())).collect());
-    match listed {
-        Ok(paths) => Ok(paths.into_iter().filter(|path| !path.ends_with("lost+found")).collect()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(cannot("read", dir)(error)),
-    }
-}
-
-/// Replaces a file durably, or the one that it links to. It keeps its owner and permissions.
-pub(super) fn replace(path: &Path, text: &str) -> Result<(), Failure> {
-    let write = || {
-        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let draft =
-            Draft::create(&path, ".quoin-", Options { mode: 0o644, may_replace: true, is_durable: true })?;
-        if let Ok(former) = path.metadata() {
-            fchown(draft.as_file(), Some(former.uid()), Some(former.gid()))?;
-            draft.as_file().set_permissions(former.permissions())?;
-        }
-        draft.as_file().write_all(text.as_bytes())?;
-        draft.finish()
-    };
-    write().map_err(cannot("write", path))
 }

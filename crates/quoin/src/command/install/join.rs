@@ -1,13 +1,14 @@
 //! `quoin join`.
 
-use super::host::{Host, cannot};
+use super::host::Host;
 use super::membership::{self, Standing};
 use super::record::Record;
 use super::roles::{self, Place};
 use super::settings::Managers;
 use super::{MachineArgs, StepArgs, paste, ports};
-use crate::cli::Output;
+use crate::common_args::Output;
 use crate::failure::Failure;
+use crate::files::cannot;
 use crate::options::membership::{is_token, not_a_file};
 use clap::Args;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;

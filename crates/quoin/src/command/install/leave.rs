@@ -1,16 +1,17 @@
 //! `quoin leave`: moves a machine's copies away, removes its roles from the cluster, and stops them. It erases no disk.
 
-use super::host::{self, Host, cannot};
+use super::host::{self, Host};
 use super::record::{Record, Stage};
 use super::service::Service;
 use super::settings::CA_FILE;
 use super::{CONFIG_DIR, STATE_DIR, StepArgs, disk, membership, roles};
-use crate::cli::ClientArgs;
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
 use crate::command::node::{drain, lookup};
 use crate::command::volume;
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
+use crate::files::{self, cannot};
 use crate::view::words;
 use clap::Args;
 use quoin_api::v1::{
@@ -307,7 +308,7 @@ fn clean_up(host: &Host, record: &Record) -> Result<PathBuf, Failure> {
         return Ok(archive);
     }
     for service in [Service::Manager, Service::Gateway, Service::Mover] {
-        move_into(&archive.join(service.role()), &host::entries(&service.data_dir())?)?;
+        move_into(&archive.join(service.role()), &files::entries(&service.data_dir())?)?;
     }
     files.extend([CA_FILE, CONSOLE_FILE, membership::PENDING_KEY].map(PathBuf::from));
     files.extend(services.iter().map(Service::file));

@@ -3,12 +3,13 @@
 //! Only this machine's own files count. A login, a variable or a dev cluster could lead to another cluster.
 
 use super::CONFIG_DIR;
-use super::host::{Host, cannot, output_of};
+use super::host::{Host, output_of};
 use super::record::Record;
 use super::service::Service;
-use crate::cli::ClientArgs;
 use crate::client::{Client, Cluster, given_addresses};
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
+use crate::files::cannot;
 use crate::{identity, installed};
 use quoin_api::v1::{AdmitRoleRequest, GetMachineRequest, JoinRequest, MachineRoles};
 use quoin_identity::{IdentityFile, Token};

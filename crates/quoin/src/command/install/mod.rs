@@ -6,7 +6,6 @@
 
 mod address;
 pub(crate) mod disk;
-pub(crate) mod fstab;
 mod host;
 pub(crate) mod init;
 pub(crate) mod join;

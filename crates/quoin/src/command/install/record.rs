@@ -1,9 +1,10 @@
 //! `machine.toml`: what was chosen for this machine, and how far its commands have come. No role reads it.
 
-use super::host::{self, Host};
+use super::host::Host;
 use super::service::Service;
 use super::{CONFIG_DIR, MachineArgs, address, settings};
 use crate::failure::Failure;
+use crate::files;
 use crate::installed;
 use crate::options::value::{MemberName, Value};
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,7 @@ impl Record {
 
     pub(super) fn load() -> Result<Option<Self>, Failure> {
         let path = Self::path();
-        let parsed = host::read(&path)?.map(|text| toml::from_str(&text)).transpose();
+        let parsed = files::read(&path)?.map(|text| toml::from_str(&text)).transpose();
         parsed.map_err(|error| Failure::failed(format!("cannot understand {}: {error}", path.display())))
     }
 
@@ -89,7 +90,7 @@ impl Record {
         let is_due =
             if path.exists() { !host.is_dry_run } else { host.step(format!("write {}", path.display())) };
         let text = toml::to_string(self).map_err(|error| Failure::failed(error.to_string()))?;
-        if is_due { host::replace(&path, &format!("{HEADING}{text}")) } else { Ok(()) }
+        if is_due { files::replace(&path, &format!("{HEADING}{text}")) } else { Ok(()) }
     }
 
     /// The record for a machine on which nothing is set up. `usual_name` comes before the host name.
@@ -140,7 +141,7 @@ impl Record {
 fn check_unused() -> Result<(), Failure> {
     let mut found: Vec<PathBuf> = Service::configured()?.iter().map(Service::file).collect();
     for service in [Service::Manager, Service::Gateway, Service::Mover] {
-        found.extend(host::entries(&service.data_dir())?.first().map(|_| service.data_dir()));
+        found.extend(files::entries(&service.data_dir())?.first().map(|_| service.data_dir()));
     }
     if let Some(path) = found.first() {
         return Err(Failure::failed(format!("this machine has been set up before: it has {}", path.display()))

@@ -1,12 +1,13 @@
 //! Starts the roles of a machine that the managers have admitted.
 
-use super::host::{self, Host};
+use super::host::Host;
 use super::record::Record;
 use super::service::Service;
 use super::settings::{self, CA_FILE, Managers};
 use super::{CONFIG_DIR, membership, ports};
 use crate::client::Cluster;
 use crate::failure::Failure;
+use crate::files;
 use quoin_api::v1::{AddManagerRequest, FetchAuthoritiesRequest, ReplaceManagerRequest};
 use quoin_identity::Authority;
 use quoin_types::hex;
@@ -126,7 +127,7 @@ pub(super) async fn set_up_mover(
     let file = service.file();
     membership::admit(host, record, &service, &Principal::new(Role::Mover, &record.name)).await?;
     service.configure(host, &settings::mover(record, managers))?;
-    if host::read(&file)?.is_some_and(|text| text.contains("[repositories")) {
+    if files::read(&file)?.is_some_and(|text| text.contains("[repositories")) {
         // A mover also starts if it cannot read a repository's key.
         host.run("/usr/bin/quoin", &["mover", "--config", &file.to_string_lossy(), "--check-config"])?;
         service.start(host).await?;

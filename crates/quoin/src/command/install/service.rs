@@ -1,9 +1,10 @@
 //! The packaged units: their files and directories, and how they are started and stopped.
 
-use super::host::{self, Host, output_of};
+use super::host::{Host, output_of};
 use super::{CONFIG_DIR, STATE_DIR, settings};
-use crate::dev::probe;
+use crate::command::dev::probe;
 use crate::failure::Failure;
+use crate::files;
 use crate::options::membership::IDENTITY_FILE;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ impl Service {
             other => other.strip_prefix("storage-node-").map(|disk| Self::Node(disk.to_owned())),
         };
         let mut services: Vec<Self> =
-            host::entries(Path::new(CONFIG_DIR))?.iter().filter_map(of_file).collect();
+            files::entries(Path::new(CONFIG_DIR))?.iter().filter_map(of_file).collect();
         services.sort();
         Ok(services)
     }
@@ -70,7 +71,7 @@ impl Service {
 
     /// A setting in its file, as it would be written in a flag.
     pub(super) fn setting(&self, key: &str) -> Result<Option<String>, Failure> {
-        Ok(host::read(&self.file())?.and_then(|text| settings::get(&text, key)))
+        Ok(files::read(&self.file())?.and_then(|text| settings::get(&text, key)))
     }
 
     /// Writes its file, unless there is one.

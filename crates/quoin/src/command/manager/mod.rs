@@ -5,9 +5,10 @@ mod list;
 mod rebuild;
 mod recover;
 
-use super::{answer, block_on};
-use crate::cli::WithClient;
+use super::answer;
+use crate::common_args::WithClient;
 use crate::failure::Failure;
+use crate::runtime::block_on;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
@@ -28,7 +29,7 @@ pub(crate) enum Command {
     Rebuild(rebuild::RebuildArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     let WithClient { client, command } = args;
     match command {
         Command::List => answer(&client, list::run),

@@ -11,8 +11,8 @@ mod remove;
 mod show;
 
 use super::answer;
-use crate::cli::WithClient;
 use crate::client::Client;
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Subcommand;
@@ -39,7 +39,7 @@ pub(crate) enum Command {
     Remove(remove::RemoveArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| report(client, args.command).await)
 }
 

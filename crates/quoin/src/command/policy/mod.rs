@@ -1,19 +1,17 @@
 //! `quoin policy`.
 
 mod backups;
-mod declared;
 mod delete;
 mod list;
 mod prune;
 mod set;
 mod show;
 
-pub(crate) use declared::read as read_declared;
-
 use super::answer;
-use crate::cli::WithClient;
 use crate::client::{Client, Cluster};
+use crate::common_args::WithClient;
 use crate::failure::Failure;
+use crate::options::policy::SetArgs;
 use clap::Subcommand;
 use quoin_api::v1::{self, ListPoliciesRequest, PolicyStatus};
 use quoin_cluster::Labels;
@@ -24,7 +22,7 @@ use serde_json::json;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a policy, or replace all its settings
-    Set(set::SetArgs),
+    Set(SetArgs),
     /// List the policies
     List,
     /// Show a policy and its volumes
@@ -35,7 +33,7 @@ pub(crate) enum Command {
     Prune(prune::PruneArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| match args.command {
         Command::Set(args) => set::run(client, args).await,
         Command::List => list::run(client).await,

@@ -1,8 +1,8 @@
 //! Tells the managers that this machine is shutting down, and waits for as long as they say that others need it.
 
 use super::disks::attached;
-use crate::cli::ClientArgs;
 use crate::client::{self, Client};
+use crate::common_args::ClientArgs;
 use crate::installed;
 use quoin_api::v1::ReportShutdownRequest;
 use quoin_rpc::is_unreachable;

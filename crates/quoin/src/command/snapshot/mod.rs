@@ -9,8 +9,8 @@ mod list;
 pub(super) mod names;
 
 use super::answer;
-use crate::cli::WithClient;
 use crate::client::Client;
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Subcommand;
@@ -31,7 +31,7 @@ pub(crate) enum Command {
     Release(hold::HoldArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| report(client, args.command).await)
 }
 

@@ -8,8 +8,8 @@ mod promote;
 
 use super::answer;
 use super::results::Results;
-use crate::cli::WithClient;
 use crate::client::{Client, Cluster};
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use clap::Subcommand;
 use quoin_api::v1;
@@ -26,7 +26,7 @@ pub(crate) enum Command {
     Dismiss(notices::DismissArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| match args.command {
         Command::Create(args) => create::run(client, &args).await,
         Command::List => list::run(client).await,

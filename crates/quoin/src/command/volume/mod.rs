@@ -31,8 +31,8 @@ mod verify;
 pub(super) mod why_slow;
 
 use super::answer;
-use crate::cli::WithClient;
 use crate::client::Client;
+use crate::common_args::WithClient;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Subcommand;
@@ -90,7 +90,7 @@ pub(crate) enum Command {
     Salvage(salvage::SalvageArgs),
 }
 
-pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| report(client, args.command).await)
 }
 

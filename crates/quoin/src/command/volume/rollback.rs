@@ -1,11 +1,11 @@
 //! `quoin volume rollback`.
 
 use super::flatten::{FillWait, filled_within};
-use crate::cli::Output;
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
 use crate::command::snapshot::names::Names;
 use crate::command::wait::{Progress, wait_until, while_pending};
+use crate::common_args::Output;
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::Report;

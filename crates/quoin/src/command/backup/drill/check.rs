@@ -2,7 +2,7 @@
 //! ends: they would keep the volume from being deleted.
 
 use crate::command::attach::background::TiedDisk;
-use crate::dev::unix_uri;
+use crate::command::dev::unix_uri;
 use crate::failure::Failure;
 use quoin_types::units::duration::human;
 use rustix::process::{Pid, Signal, kill_process_group};

@@ -5,11 +5,12 @@ mod one;
 mod sample;
 
 use super::lookup::warn_of;
-use super::{movers, per_million};
+use super::movers;
 use crate::client::{Client, Cluster};
 use crate::command::attach::GatewayFlag;
 use crate::command::terminal::Terminal;
 use crate::failure::Failure;
+use crate::options::policy::per_million;
 use crate::view::{self, Report};
 use clap::{ArgGroup, Args};
 use one::{Chosen, Drill, Ended};

@@ -2,11 +2,12 @@
 
 use super::source::Source;
 use super::{AddArgs, mounts, plan};
-use crate::command::install::host::{self, cannot, output_of};
+use crate::command::install::host::output_of;
 use crate::command::install::record::{Disk, Record};
 use crate::command::install::service::Service;
 use crate::command::install::{address, membership, settings};
 use crate::failure::Failure;
+use crate::files::{self, cannot};
 use crate::units::size::Size;
 use quoin_api::v1::Node;
 use quoin_attach::filesystem::{Content, Kind};
@@ -130,7 +131,7 @@ impl Facts<'_> {
         if point == Path::new(&self.source.path) {
             return Ok(is_mounted || !mounts::is_listed(name)?);
         }
-        Ok(!is_mounted && !mounts::is_listed(name)? && host::entries(&point)?.is_empty())
+        Ok(!is_mounted && !mounts::is_listed(name)? && files::entries(&point)?.is_empty())
     }
 
     fn disk(&self, name: String, retired: &[Disk]) -> Result<Disk, Failure> {

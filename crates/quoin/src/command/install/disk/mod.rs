@@ -5,13 +5,14 @@ pub(super) mod mounts;
 mod plan;
 mod source;
 
-use super::host::{Host, cannot, output_of};
+use super::host::{Host, output_of};
 use super::record::{Disk, Record};
 use super::service::Service;
 use super::{StepArgs, membership, ports, roles, settings};
-use crate::cli::ClientArgs;
 use crate::command::node::lookup;
+use crate::common_args::ClientArgs;
 use crate::failure::Failure;
+use crate::files::cannot;
 use crate::transient;
 use crate::units::size::Size;
 use crate::view::words;

@@ -1,10 +1,11 @@
 //! Mounts disks through `/etc/fstab`, where their nodes' units find them.
 
-use crate::command::install::fstab::{self, Entry};
-use crate::command::install::host::{Host, cannot};
+use crate::command::install::host::Host;
 use crate::command::install::record::Disk;
 use crate::command::install::service::Service;
 use crate::failure::Failure;
+use crate::files::cannot;
+use crate::fstab::{self, Entry};
 use quoin_attach::mounts::Table;
 use std::path::{Path, PathBuf};
 

@@ -2,8 +2,9 @@
 
 use super::mounts;
 use crate::command::install::CONFIG_DIR;
-use crate::command::install::host::{self, cannot, output_of};
+use crate::command::install::host::output_of;
 use crate::failure::Failure;
+use crate::files::{self, cannot};
 use crate::options::membership::IDENTITY_FILE;
 use quoin_attach::filesystem::{self, Content};
 use quoin_identity::IdentityFile;
@@ -68,7 +69,7 @@ impl Source {
         Ok(Self {
             path: path.to_owned(),
             id: Some(path.to_owned()),
-            content: if host::entries(dir)?.is_empty() {
+            content: if files::entries(dir)?.is_empty() {
                 Content::Empty
             } else {
                 Content::Other("files".to_owned())
@@ -84,7 +85,7 @@ impl Source {
         let sectors = attribute(&sys.join("size")).parse::<u64>();
         let sectors =
             sectors.map_err(|_| Failure::failed(format!("{} does not describe {path}", sys.display())))?;
-        let children = host::entries(&sys)?.into_iter().filter(|child| child.join("partition").exists());
+        let children = files::entries(&sys)?.into_iter().filter(|child| child.join("partition").exists());
         let partitions: Vec<String> =
             children.filter_map(|child| Some(format!("/dev/{}", child.file_name()?.to_str()?))).collect();
         let content = match filesystem::look(Path::new(path)) {

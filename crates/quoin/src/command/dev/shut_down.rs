@@ -1,7 +1,7 @@
 //! Stops a dev cluster: each process before those that it uses, and each with time to finish.
 
-use super::member::{Member, Role};
 use super::supervisor::{STOP_PATIENCE, Supervisor};
+use crate::dev_cluster::member::{Member, Role};
 use rustix::process::Signal;
 use std::time::Duration;
 use tokio::time::timeout;

@@ -1,7 +1,7 @@
 //! The repository of a dev cluster's mover: a directory and a key, so that backups need no set-up.
 
-use super::layout::Layout;
-use super::member::{Member, Role};
+use crate::dev_cluster::layout::Layout;
+use crate::dev_cluster::member::{Member, Role};
 use crate::failure::Failure;
 use quoin_backup_shell::Settings;
 use std::time::Duration;

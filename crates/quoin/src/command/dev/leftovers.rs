@@ -3,9 +3,9 @@
 //! They are recognised by their command line, which names a configuration file in the directory: a pid alone proves
 //! nothing.
 
-use super::layout::Layout;
-use super::member::{Member, Role};
 use super::say::Say;
+use crate::dev_cluster::layout::Layout;
+use crate::dev_cluster::member::{Member, Role};
 use crate::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;

@@ -1,12 +1,12 @@
 //! Brings a dev cluster up, step by step: from started processes to a volume that clients can use.
 
-use super::layout::Layout;
-use super::member::{Member, Role};
 use super::probe;
 use super::say::Say;
 use super::secure;
-use super::state::{State, reachable};
 use crate::client::{Client, Cluster};
+use crate::dev_cluster::layout::Layout;
+use crate::dev_cluster::member::{Member, Role};
+use crate::dev_cluster::state::{State, reachable};
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::words;

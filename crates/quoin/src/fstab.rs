@@ -1,7 +1,7 @@
 //! Reads `/etc/fstab`, and adds and removes single lines. All other lines stay as they are.
 
-use super::host::{self, cannot};
 use crate::failure::Failure;
+use crate::files::{self, cannot};
 use quoin_attach::mounts::unescaped;
 use std::fmt;
 use std::fs::File;
@@ -71,7 +71,7 @@ pub(crate) fn remove(point: &Path) -> Result<(), Failure> {
 }
 
 fn text() -> Result<String, Failure> {
-    Ok(host::read(Path::new(PATH))?.unwrap_or_default())
+    Ok(files::read(Path::new(PATH))?.unwrap_or_default())
 }
 
 fn edit(change: impl FnOnce(&str) -> String) -> Result<(), Failure> {
@@ -80,7 +80,7 @@ fn edit(change: impl FnOnce(&str) -> String) -> Result<(), Failure> {
     let _lock = File::open(directory)
         .and_then(|file| file.lock().map(|()| file))
         .map_err(cannot("lock", directory))?;
-    host::replace(Path::new(PATH), &change(&text()?))
+    files::replace(Path::new(PATH), &change(&text()?))
 }
 
 fn with(text: &str, entry: &Entry) -> String {

@@ -1,9 +1,9 @@
 //! The console of a dev cluster, which runs in the supervisor's process.
 
-use super::layout::Layout;
 use super::say::Say;
-use super::state::State;
 use crate::command::console;
+use crate::dev_cluster::layout::Layout;
+use crate::dev_cluster::state::State;
 use crate::failure::Failure;
 use crate::identity;
 use quoin_rpc::Managers;

@@ -1,7 +1,7 @@
 //! One child process: started, signalled, waited for.
 
-use super::layout::Layout;
-use super::member::Member;
+use crate::dev_cluster::layout::Layout;
+use crate::dev_cluster::member::Member;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,7 +1,7 @@
 //! The supervisor's Unix socket, for `quoin dev start|stop|kill` from another terminal. One JSON line each way.
 
-use super::layout::Layout;
 use super::supervisor::Event;
+use crate::dev_cluster::layout::Layout;
 use crate::failure::{Failure, Kind};
 use serde::{Deserialize, Serialize};
 use std::fs::File;

@@ -1,11 +1,11 @@
 //! The CA of a secure dev cluster, and its members' identities. It signs those itself, so that they need no tokens.
 
-use super::layout::Layout;
-use super::member::{Member, Role};
-use super::state::State;
-use crate::cli::{ClientArgs, Output};
 use crate::client::{Client, Cluster};
 use crate::command::token;
+use crate::common_args::{ClientArgs, Output};
+use crate::dev_cluster::layout::Layout;
+use crate::dev_cluster::member::{Member, Role};
+use crate::dev_cluster::state::State;
 use crate::failure::Failure;
 use quoin_api::v1::{CreateTokenRequest, ListIdentitiesRequest};
 use quoin_identity::{Authority, IdentityFile, Trust, write_private};

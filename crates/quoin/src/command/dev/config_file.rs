@@ -1,8 +1,8 @@
 //! The configuration files of a dev cluster's processes. They are like those of processes on separate machines.
 
-use super::layout::{Layout, write_atomically};
-use super::member::Role;
-use super::state::{MemberState, State};
+use crate::dev_cluster::layout::{Layout, write_atomically};
+use crate::dev_cluster::member::Role;
+use crate::dev_cluster::state::{MemberState, State};
 use crate::failure::Failure;
 use std::str::FromStr;
 use toml::{Table, Value};
@@ -122,9 +122,9 @@ fn strings(items: impl Iterator<Item = String>) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::super::member::Member;
-    use super::super::state::tests::a_state;
     use super::*;
+    use crate::dev_cluster::member::Member;
+    use crate::dev_cluster::state::tests::a_state;
     use crate::options::gateway::GatewayOptions;
     use crate::options::manager::ManagerOptions;
     use crate::options::storage_node::StorageNodeOptions;

@@ -1,9 +1,9 @@
 //! Decides what the cluster consists of: what it had at its last start, and what is asked for now.
 
-use super::member::{Member, Role};
-use super::ports::Ports;
-use super::state::{MemberState, State};
 use super::{RunArgs, VOLUME};
+use crate::dev_cluster::member::{Member, Role};
+use crate::dev_cluster::ports::Ports;
+use crate::dev_cluster::state::{MemberState, State};
 use crate::failure::Failure;
 use std::net::SocketAddr;
 

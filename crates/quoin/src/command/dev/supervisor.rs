@@ -4,14 +4,14 @@
 //! [`super::shut_down`].
 
 use super::control::{Action, Reply, Request};
-use super::layout::{Layout, write_atomically};
 use super::listeners;
-use super::member::{Member, RespawnRoles, Role};
 use super::probe;
 use super::process::{Process, describe, log_tail};
 use super::respawn::Backoff;
 use super::say::Say;
-use super::state::State;
+use crate::dev_cluster::layout::{Layout, write_atomically};
+use crate::dev_cluster::member::{Member, RespawnRoles, Role};
+use crate::dev_cluster::state::State;
 use crate::failure::Failure;
 use rustix::process::Signal;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Policies as the chart's values declare them: the flags of `quoin policy set`, in JSON.
 
-use super::set::{self, SetArgs};
+use super::policy::{self, SetArgs};
 use clap::{Args, Command, FromArgMatches};
 use quoin_cluster::policy::Policy;
 use serde_json::Value;
@@ -39,7 +39,7 @@ fn policy(name: &str, terms: &BTreeMap<String, Value>) -> Result<Policy, String>
         let cause = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
         cause.split_whitespace().collect::<Vec<_>>().join(" ")
     })?;
-    let policy = set::read(args).map_err(|failure| failure.message)?;
+    let policy = policy::read(args).map_err(|failure| failure.message)?;
     policy.check().map_err(|refusal| refusal.to_string())?;
     Ok(policy)
 }
