@@ -47,6 +47,12 @@ impl Image {
                 .spawn(move || wishes.iter().try_for_each(|()| sync_and_uncache(&file)))
         });
         let syncs = syncs.map_err(|error| cannot_write(path, &error))?;
+        if names_other_format(path) {
+            eprintln!(
+                "warning: {} will be a raw image, despite its name; `qemu-img convert -f raw` makes other formats from it",
+                path.display()
+            );
+        }
         Ok(Self { file, path: path.to_owned(), data_bytes: 0, wants_sync, syncs })
     }
 
@@ -98,6 +104,11 @@ fn exists(path: &Path) -> Failure {
         .hint("choose another name, or replace it with --force")
 }
 
+fn names_other_format(path: &Path) -> bool {
+    let formats = ["qcow2", "qcow", "qed", "vdi", "vhd", "vhdx", "vmdk", "ova", "tar", "gz", "xz", "zst"];
+    path.extension().is_some_and(|end| formats.iter().any(|format| end.eq_ignore_ascii_case(format)))
+}
+
 fn cannot_write(path: &Path, error: &io::Error) -> Failure {
     Failure::io(format_args!("write {}", path.display()), error)
 }
@@ -105,6 +116,12 @@ fn cannot_write(path: &Path, error: &io::Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_ending_of_another_format_needs_a_warning() {
+        let names = ["x.qcow2", "X.VMDK", "x.raw.zst", "x.qcow2.raw", "x.img", "qcow2"];
+        assert_eq!(names.map(Path::new).map(names_other_format), [true, true, true, false, false, false]);
+    }
 
     #[test]
     fn only_a_complete_image_gets_the_name_and_it_replaces_nothing_unasked() {
