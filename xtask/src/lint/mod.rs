@@ -7,7 +7,9 @@
 //! - The simulator's deliberate bugs still fit the sources.
 //! - Relative links in Markdown resolve.
 //! - No crate depends on a higher layer.
+//! - The modules of `quoin` and of `cluster-manager` do not import each other in circles.
 
+mod circles;
 mod layers;
 mod links;
 mod scanner;
@@ -41,6 +43,7 @@ pub(crate) fn run() -> Result<(), String> {
         violations.extend(check(&name, &text, &root));
     }
     violations.extend(layers::check(&root)?);
+    violations.extend(circles::check(&root, &files)?);
     violations.extend(mutants::check(&root).err());
     println!("{count} files");
     if violations.is_empty() { Ok(()) } else { Err(violations.join("\n")) }
