@@ -86,6 +86,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("restores-rebuilds", 5),
     ("encrypted-restores", 3),
     ("standbys", 4),
+    ("standbys-policies", 2),
     ("defects", 10),
     ("refills", 10),
     ("slow", 10),

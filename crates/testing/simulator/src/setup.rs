@@ -149,6 +149,8 @@ pub(crate) struct Setup {
     pub(crate) has_restores: bool,
     /// Whether standbys follow them.
     pub(crate) has_standbys: bool,
+    /// Whether most backups come from a policy that takes all volumes together.
+    pub(crate) backs_up_groups: bool,
     /// Whether a policy takes and prunes snapshots, until the faults end.
     pub(crate) has_policy: bool,
     /// Whether volumes are encrypted, and rewrapped.
@@ -300,6 +302,7 @@ impl Setup {
             has_short_attachments: scenario.has(Feature::ShortAttachments),
             has_sources: false,
             has_standbys: scenario.has_standbys,
+            backs_up_groups: false,
             has_restores: scenario.has_restores,
             has_policy: scenario.has_policy(),
             has_keys: false,
@@ -352,6 +355,7 @@ impl Setup {
         if setup.has_standbys {
             // Their rounds are seconds apart.
             setup.request_gap *= 2;
+            setup.backs_up_groups = setup.has_policy && !more.one_in(3);
         }
         if setup.rot.is_some() {
             setup.has_old_gateway |= !setup.shared && more.one_in(5);

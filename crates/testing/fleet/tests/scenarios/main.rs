@@ -11,6 +11,7 @@ mod cluster_name;
 mod consensus;
 mod delays;
 mod deletion;
+mod disasters;
 mod disk_errors;
 mod drills;
 mod encryption;
@@ -64,6 +65,7 @@ mod status;
 mod turns;
 mod usage;
 mod useless;
+mod withdrawals;
 mod witness;
 mod world;
 

@@ -132,6 +132,19 @@ impl Site {
         }
     }
 
+    /// Gives a mover a new repository, `spare`, in the place of `main`.
+    pub(crate) fn give_spare_repository(&mut self, index: usize) -> MemoryBucket {
+        let mut objects = MemoryBucket::default();
+        let (name, instance) = (format!("mover-{index}"), InstanceId(self.random.bytes_16()));
+        let profile =
+            Profile { address: format!("{name}:1"), name, instance, jobs_max: 2, wrap_up_after: 60 * MINUTE };
+        let mover = &mut self.movers[index];
+        mover.core = Mover::new(profile, ["spare".to_owned()]);
+        mover.access = Access::open_or_create(&mut objects, Key::new([4; 32]));
+        mover.core.on_opened("spare", Ok(mover.access.repository.id()));
+        objects
+    }
+
     /// Sends a mover's heartbeat, which lets a little time pass.
     pub(crate) fn report(&mut self, index: usize) {
         let mover = &mut self.movers[index];

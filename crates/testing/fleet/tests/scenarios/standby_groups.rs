@@ -45,7 +45,7 @@ fn settle(site: &mut Site) -> [Vec<u64>; 2] {
     BOTH.map(|name| hours(site, name))
 }
 
-fn slow_down(site: &mut Site, names: &[&str]) {
+pub(crate) fn slow_down(site: &mut Site, names: &[&str]) {
     let ids: BTreeSet<u64> = names.iter().map(|name| named(&site.fleet, name).id.0).collect();
     site.fleet.gateways.iter_mut().for_each(|gateway| gateway.slow_fills.clone_from(&ids));
 }

@@ -7,19 +7,17 @@ use crate::movers::Site;
 use crate::policies::{HOUR_MS, move_clocks, set};
 use crate::restores::{backup, call, in_place, pinning, pins, stall_fills, to_new, with_backup};
 use crate::*;
-use quoin_backup::{JobId, Order};
 use quoin_cluster::backups::{JobStage, Task};
 use quoin_cluster::commands::{BeginRound, Candidate, GrowStandby, Promote, PromoteTarget};
 use quoin_cluster::standbys::Standby;
 use quoin_cluster::{Content, State};
-use std::collections::BTreeSet;
 
 fn standby(site: &Site, name: &str) -> Standby {
     named(&site.fleet, name).standby.unwrap()
 }
 
 #[track_caller]
-fn until_reached(site: &mut Site, name: &str, backup: &str) {
+pub(crate) fn until_reached(site: &mut Site, name: &str, backup: &str) {
     stall_fills(site, false);
     site.until(&[0], false, |site| {
         let Standby { reached, is_exact, .. } = standby(site, name);
@@ -28,7 +26,7 @@ fn until_reached(site: &mut Site, name: &str, backup: &str) {
 }
 
 /// `copy` has reached the backup `monday`.
-fn with_standby() -> Site {
+pub(crate) fn with_standby() -> Site {
     let mut site = with_backup(1);
     let request = v1::CreateStandbyRequest { restore: Some(to_new(&site, "copy")) };
     pinning(&mut site, request).unwrap();
@@ -49,7 +47,7 @@ fn begin_round(site: &mut Site, name: &str) {
     site.until(&[0], false, |site| named(&site.fleet, "copy").is_filling());
 }
 
-fn promoting(
+pub(crate) fn promoting(
     site: &mut Site,
     names: &[&str],
     to: &str,
@@ -65,7 +63,7 @@ fn promoting(
 }
 
 /// Promotes a standby without force, which may have to wait for a pin and then for the notice.
-fn promote(site: &mut Site, name: &str, to: &str) -> Result<(), &'static str> {
+pub(crate) fn promote(site: &mut Site, name: &str, to: &str) -> Result<(), &'static str> {
     let request = promoting(site, &[name], to, false, false);
     match pinning(site, request.clone()) {
         Err(refused) if refused.code == "pin_pending" => pinning(site, request),
@@ -76,7 +74,7 @@ fn promote(site: &mut Site, name: &str, to: &str) -> Result<(), &'static str> {
 }
 
 /// Demotes `db`, and returns the name of its final backup.
-fn demote(site: &mut Site) -> String {
+pub(crate) fn demote(site: &mut Site) -> String {
     let request = v1::DemoteVolumeRequest { volume: "db".into(), ..Default::default() };
     let job = call(site, request).unwrap().job.unwrap().id;
     let Task::BackUp { name, .. } = site.finish(&[0], job).task else { panic!("no backup") };
@@ -207,34 +205,6 @@ fn a_planned_move_needs_the_final_backup() {
     site.fleet.call(v1::UndoDemotionRequest { volume: "db".into() }).unwrap();
     open(&mut site, "db");
     assert!(is_split(&site));
-}
-
-#[test]
-fn a_planned_promotion_and_the_undoing_of_its_demotion_never_both_succeed() {
-    let mut outcomes = BTreeSet::new();
-    // The first site writes its head and looks for notices after so many of the second site's requests to the bucket.
-    for calls in 0..14 {
-        let mut site = with_standby();
-        let name = demote(&mut site);
-        until_reached(&mut site, "copy", &name);
-        pins(&mut site);
-        let request = promoting(&mut site, &["copy"], &name, false, false);
-        assert_eq!(call(&mut site, request.clone()).unwrap_err().code, "pin_pending");
-        site.until(&[0], true, |site| site.is_busy(0));
-        site.work(0, calls, false);
-
-        let job = JobId { number: site.head().0.number + 1000, random: [1; 16] };
-        site.operate(async |repository, series| {
-            let order = Order { series, job, accepted: None };
-            quoin_backup::edit(repository, order, |draft| draft.retain(|one| !one.about.is_final))
-                .await
-                .unwrap();
-        });
-        let may_undo = objects(&site, "promotions/").is_empty();
-        pins(&mut site);
-        outcomes.insert((may_undo, call(&mut site, request).is_ok()));
-    }
-    assert_eq!(outcomes, [(true, false), (false, false), (false, true)].into());
 }
 
 #[test]

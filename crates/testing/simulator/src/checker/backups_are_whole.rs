@@ -4,7 +4,7 @@
 //! A backup is read whole when it is first seen. Objects never change, so after that it is enough that those exist which
 //! were read. The checker has its own way to the bucket, without faults.
 
-use super::restores_are_pinned;
+use super::{restores_are_pinned, standbys_follow};
 use crate::world::{World, is_head, key_file, series_of, unwrap_key};
 use quoin_backup::{
     Backup, Bucket, BucketCall, Calls, Content, Error, Head, JobId, Key, MemoryBucket, PinId, Repository,
@@ -82,6 +82,10 @@ impl Backups {
         self.of(series).given_up.insert(name.to_owned());
     }
 
+    pub(super) fn is_given_up(&mut self, series: Series, name: &str) -> bool {
+        self.of(series).given_up.contains(name)
+    }
+
     pub(crate) fn all_given_up(&mut self, series: Series) {
         self.of(series).is_given_up = true;
     }
@@ -148,7 +152,10 @@ pub(crate) fn open(objects: &mut MemoryBucket) -> (Repository, Calls<BucketCall>
     (opened.expect("nothing damages the repository").0, calls)
 }
 
-fn inspect<T>(world: &mut World, operation: impl AsyncFnOnce(&Repository) -> T) -> (T, BTreeSet<String>) {
+pub(crate) fn inspect<T>(
+    world: &mut World,
+    operation: impl AsyncFnOnce(&Repository) -> T,
+) -> (T, BTreeSet<String>) {
     let objects = &mut world.bucket.objects;
     let (repository, calls) = world.observer.backups.access.get_or_insert_with(|| open(objects));
     finish(objects, calls, operation(repository))
@@ -258,6 +265,7 @@ pub(crate) fn follow_jobs(world: &mut World) -> Result<(), String> {
     let Some(cluster) = world.managers.cluster else { return Ok(()) };
     let done = jobs.ended().filter(|job| seen.ended.insert(job.id) && job.stage == JobStage::Done);
     for job in done.cloned().collect::<Vec<_>>() {
+        standbys_follow::one_site_writes(world, &job)?;
         let series = Series { cluster, volume: job.volume_id };
         let known = world.observer.backups.of(series);
         match &job.task {

@@ -1,13 +1,14 @@
 //! B6: no client gets a standby or a demoted volume. B7: a standby keeps the backup that it has reached, and its snapshot
 //! equals that. B8: it is promoted to the backup that was asked for, and without force only to a final one, which lacks no
-//! write.
+//! write. Such a promotion and the withdrawal of its demotion never both succeed.
 
+use super::restores_are_pinned::identify;
 use crate::world::World;
 use quoin_backup::{JobId, Series};
 use quoin_cluster::Volume;
-use quoin_cluster::backups::Task;
+use quoin_cluster::backups::{Job, Task};
 use quoin_cluster::standbys::Standby;
-use quoin_types::{VolumeId, mark};
+use quoin_types::{SnapshotId, VolumeId, mark};
 use std::collections::BTreeSet;
 
 /// A request to promote a standby.
@@ -24,6 +25,10 @@ pub(crate) struct Standbys {
     /// Those in the managers' last state. A rebuild may forget one that no disk knows of yet.
     pub(crate) present: BTreeSet<VolumeId>,
     pub(crate) requests: Vec<Promotion>,
+    /// The volumes whose standbys may be promoted without force, because their notices were written and checked.
+    pub(crate) moved: BTreeSet<VolumeId>,
+    /// The backups that have taken the place of final ones.
+    pub(crate) withdrawn: Vec<(VolumeId, SnapshotId, String)>,
 }
 
 /// Whether a volume has what a backup has. It may be larger.
@@ -57,6 +62,32 @@ pub(crate) fn follow(world: &mut World) -> Result<(), String> {
         result.map_err(|problem| format!("volume {}: {problem}", volume.id))?;
     }
     Ok(())
+}
+
+/// B8: a job is done. The operator dismisses no notice.
+pub(super) fn one_site_writes(world: &mut World, job: &Job) -> Result<(), String> {
+    let (seen, backups) = (&mut world.observer.standbys, &mut world.observer.backups);
+    let is_split = match &job.task {
+        Task::BackUp { name, snapshot, withdrawal: Some(_), .. } => {
+            mark!("standbys.demotion_is_withdrawn");
+            seen.withdrawn.push((job.volume_id, *snapshot, name.clone()));
+            seen.moved.contains(&job.volume_id)
+        }
+        Task::Announce(task) if task.is_planned => {
+            let (series, id) = identify(&task.backup).ok_or("a notice names no backup")?;
+            let last = backups
+                .ever_listed(series)
+                .into_iter()
+                .find(|one| one.id == id)
+                .ok_or("a notice names an unknown backup")?;
+            seen.moved.insert(series.volume);
+            seen.withdrawn.iter().any(|(volume, snapshot, name)| {
+                *volume == series.volume && snapshot.0 > last.snapshot && !backups.is_given_up(series, name)
+            })
+        }
+        _ => false,
+    };
+    if is_split { Err(format!("after {}, both sites may admit clients", job.title())) } else { Ok(()) }
 }
 
 fn check_points(world: &World, volume: &Volume, standby: &Standby) -> Result<(), String> {

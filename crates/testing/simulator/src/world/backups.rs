@@ -67,6 +67,7 @@ impl World {
         self.visitor_acts(series);
         let listed = self.observer.backups.listed(series).len();
         match self.fault_random.below(20) {
+            _ if self.setup.backs_up_groups && !self.fault_random.one_in(8) => {}
             0 => self.cancel_job(series.volume),
             _ if self.pending_jobs(series.volume).count() >= PENDING_MAX => {}
             1 => self.repair_or_delete_series(series),
@@ -148,6 +149,8 @@ impl World {
         let has_clock = !self.movers.is_empty() && !self.setup.backups.has_wrong_clock;
         self.observer.backups.forget_jobs(has_clock);
         self.observer.standbys.present.clear();
+        self.observer.standbys.moved.clear();
+        self.observer.standbys.withdrawn.clear();
         if has_clock {
             return super::policy::wall_clock();
         }

@@ -27,6 +27,7 @@ mod network;
 mod node;
 mod operator;
 mod plan;
+mod planner;
 mod policy;
 mod power;
 mod promises;

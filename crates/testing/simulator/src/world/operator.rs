@@ -28,6 +28,11 @@ impl World {
     }
 
     pub(super) fn operator_is_answered(&mut self, request: &Request, answer: Option<Box<Answer>>) {
+        if let Some(Answer::Reply(Reply::ListStandbys(reply))) = answer.as_deref()
+            && !self.healed
+        {
+            self.promote_as_planned(&reply.standbys);
+        }
         if self.inquiry.awaited.take_if(|kind| *kind == discriminant(request)).is_some() {
             self.inquiry.answer = answer;
         }

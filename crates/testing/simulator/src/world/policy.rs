@@ -45,7 +45,7 @@ impl World {
             every_seconds: 60 * random.between(1, 2),
             keep: Some(v1::Keep { last: random.between(1, 3) as u32, ..Default::default() }),
             prefix: Some(String::new()),
-            group: random.permille(300),
+            group: random.permille(300) || self.setup.backs_up_groups,
             repository: backs_up.then(|| REPOSITORY.to_owned()),
             check: backs_up.then_some(v1::Sampling { every_seconds: 300, per_million: 1_000_000 }),
             ..Default::default()

@@ -12,21 +12,14 @@ use quoin_cluster_manager::member::Request;
 use quoin_types::VolumeId;
 
 pub(super) fn reference(series: Series, backup: &Backup) -> v1::BackupRef {
-    v1::BackupRef {
-        repository: REPOSITORY.to_owned(),
-        cluster_id: series.cluster.0.to_vec(),
-        volume_id: series.volume.0,
-        volume: format!("volume-with-id-{}", series.volume),
-        name: backup.about.name.clone(),
-        id: Some(quoin_mover::head_of(backup.id)),
-        ..Default::default()
-    }
+    quoin_restore::listing::reference(REPOSITORY, series, backup)
 }
 
 impl World {
     /// Restores a backup in place, or to a new volume like this one. Returns whether there is any backup.
     pub(super) fn restore_backup(&mut self, volume: &Volume) -> bool {
-        let Some((series, backup)) = self.choose_backup(volume.id) else { return false };
+        let latest = if self.fault_random.one_in(8) { self.latest_backup(&volume.name) } else { None };
+        let Some((series, backup)) = latest.or_else(|| self.choose_backup(volume.id)) else { return false };
         if self.has_room_for_volume() && self.fault_random.permille(400) {
             let (wanted, backup) =
                 (self.expect_volume(volume.id, backup.size_bytes), reference(series, &backup));

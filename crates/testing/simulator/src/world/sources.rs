@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 /// The average time between the operator's actions.
 const ACTION_GAP: Nanos = 120 * MILLISECOND;
 /// With this many volumes in use, one is deleted before another is made.
-const VOLUMES_MAX: usize = 3;
+pub(super) const VOLUMES_MAX: usize = 3;
 /// The same for the snapshots of a volume, of which each rollback adds one.
 const SNAPSHOTS_MAX: usize = 4;
 /// How many of those actions are restores, in runs that have any.

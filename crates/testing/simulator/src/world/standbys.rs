@@ -2,6 +2,7 @@
 //! one cluster, so a standby follows another of its volumes. Its clients keep trying to connect.
 
 use super::restores::reference;
+use super::sources::VOLUMES_MAX;
 use super::{Process, World};
 use crate::checker::restores_are_pinned::identify;
 use crate::checker::standbys_follow::Promotion;
@@ -63,10 +64,25 @@ impl World {
         let series = series_of(standby);
         let is_demoted = closed.iter().any(|one| one.id == series.volume);
         let newest = self.newest_backup(series).map(|backup| (series, backup.id));
+        if self.setup.backs_up_groups && self.follow_partner(series) {
+            return;
+        }
+        // Users of the API need not ask the planner, so the managers also get requests that it would not make.
         match self.fault_random.below(24) {
-            choice if is_demoted && choice < 16 => self.promote(volume, newest, false, false),
+            choice if is_demoted && choice < 20 => {
+                if choice >= 14 {
+                    self.withdraw_demotion(series.volume);
+                }
+                match choice % 2 {
+                    0 => self.promote(volume, newest, false, false),
+                    _ => self.operate(Request::ListStandbys(v1::ListStandbysRequest {})),
+                }
+            }
             0 => self.promote(volume, newest, false, false),
-            1 => self.promote(volume, newest, false, true),
+            1 => self.operate(Request::ListStandbys(v1::ListStandbysRequest {})),
+            5..=7 if self.setup.backs_up_groups => {
+                self.operate(Request::ListStandbys(v1::ListStandbysRequest {}));
+            }
             2 => self.promote(volume, fallback(volume), true, true),
             3 | 4 => self.when_unused(series.volume, Fault::Demotion(series.volume)),
             _ => {}
@@ -81,18 +97,34 @@ impl World {
         let series = Series { cluster, volume: followed };
         let Some(backup) = self.newest_backup(series) else { return };
         let id = demoted.map_or(other, |volume| volume.id);
-        if let Some(volume) = demoted.filter(|_| self.fault_random.one_in(4)) {
+        if let Some(volume) = demoted.filter(|_| self.fault_random.one_in(5)) {
             self.undo_demotion(volume);
+        } else if demoted.is_some() && self.fault_random.one_in(3) {
+            self.withdraw_demotion(id);
         } else if id != followed {
             self.when_unused(id, Fault::Conversion(id, series, backup.id));
         } else if self.has_room_for_volume() {
-            // A standby has the key of its backups.
-            let wanted = self.expect_volume(followed, backup.size_bytes);
-            let volume = Some(v1::CreateVolumeRequest { encrypt: String::new(), ..wanted });
-            let backup = Some(reference(series, &backup));
-            let restore = Some(v1::RestoreVolumeRequest { volume, backup, ..Default::default() });
-            self.operate(Request::CreateStandby(v1::CreateStandbyRequest { restore }));
+            self.create_standby(series);
         }
+    }
+
+    fn create_standby(&mut self, series: Series) {
+        let Some(backup) = self.first_backup(series) else { return };
+        // A standby has the key of its backups.
+        let wanted = self.expect_volume(series.volume, backup.size_bytes);
+        let volume = Some(v1::CreateVolumeRequest { encrypt: String::new(), ..wanted });
+        let backup = Some(reference(series, &backup));
+        let restore = Some(v1::RestoreVolumeRequest { volume, backup, ..Default::default() });
+        self.operate(Request::CreateStandby(v1::CreateStandbyRequest { restore }));
+    }
+
+    /// Adds a second standby, for a volume that is backed up together with this series. Returns whether it has tried that.
+    fn follow_partner(&mut self, series: Series) -> bool {
+        let group = self.newest_backup(series).and_then(|backup| backup.about.group);
+        let mut partners = group.into_iter().flat_map(|group| group.volumes).map(VolumeId);
+        let partner = partners.find(|id| self.volumes.contains_key(id) && !self.is_at_two_sites(*id));
+        let has_room = self.observer.standbys.present.len() == 1 && self.volumes.len() <= VOLUMES_MAX;
+        partner.filter(|_| has_room).map(|volume| self.create_standby(Series { volume, ..series })).is_some()
     }
 
     fn when_unused(&mut self, id: VolumeId, action: Fault) {
@@ -114,16 +146,42 @@ impl World {
         self.operate(Request::DemoteVolume(v1::DemoteVolumeRequest { volume, ..Default::default() }));
     }
 
+    fn withdraw_demotion(&mut self, id: VolumeId) {
+        let Some(volume) = self.managers.volume(id).map(|volume| volume.name.clone()) else { return };
+        self.operate(Request::WithdrawDemotion(v1::WithdrawDemotionRequest { volume, ..Default::default() }));
+    }
+
     fn undo_demotion(&mut self, volume: &Volume) {
         self.operate(Request::UndoDemotion(v1::UndoDemotionRequest { volume: volume.name.clone() }));
     }
 
     fn promote(&mut self, volume: &Volume, to: Option<(Series, JobId)>, is_offline: bool, force: bool) {
         let Some((series, backup)) = to else { return };
-        self.observer.standbys.requests.push(Promotion { volume: volume.id, series, backup, force });
         let backup = self.reference_to(series, backup);
         let choice = v1::PromotionChoice { volume: volume.name.clone(), backup, is_offline };
-        self.operate(Request::PromoteStandbys(v1::PromoteStandbysRequest { choices: vec![choice], force }));
+        self.promote_all(v1::PromoteStandbysRequest { choices: vec![choice], force });
+    }
+
+    pub(super) fn backup_of(&mut self, choice: &v1::PromotionChoice) -> Option<(Series, Backup)> {
+        let v1::BackupRef { cluster_id, volume_id, id, .. } = choice.backup.as_ref()?;
+        let series = Series::from_ids(cluster_id, *volume_id)?;
+        let mut known = self.observer.backups.ever_listed(series).into_iter();
+        Some((series, known.find(|backup| Some(quoin_mover::head_of(backup.id)) == *id)?))
+    }
+
+    pub(super) fn promote_all(&mut self, request: v1::PromoteStandbysRequest) {
+        for choice in &request.choices {
+            let volume =
+                self.managers.volumes().find(|volume| volume.name == choice.volume).map(|volume| volume.id);
+            let Some((volume, (series, backup))) = volume.zip(self.backup_of(choice)) else { return };
+            self.observer.standbys.requests.push(Promotion {
+                volume,
+                series,
+                backup: backup.id,
+                force: request.force,
+            });
+        }
+        self.operate(Request::PromoteStandbys(request));
     }
 
     /// After the faults, opens all volumes to their clients. Each standby must first reach the newest backup by itself.

@@ -69,6 +69,8 @@ fn standbys(t: &mut Trial) {
     let choice = request!(PromotionChoice, volume: "copy", backup: monday);
     t.ok(request!(PromoteStandbysRequest, choices: [choice], force: true));
     finish(t, request!(DemoteVolumeRequest, volume: "db"));
+    finish(t, request!(WithdrawDemotionRequest, volume: "db"));
+    finish(t, request!(DemoteVolumeRequest, volume: "db"));
     t.ok(request!(UndoDemotionRequest, volume: "db"));
     t.ok(request!(DismissNoticesRequest, volume: "db", notices: 7_u64));
 }
