@@ -14,6 +14,9 @@ use quoin_types::random::Random;
 use quoin_types::{Durability, EXTENT_BYTES};
 use std::time::Duration;
 
+/// The most clients of a clone that is not shared.
+pub(crate) const CLONE_CLIENTS_MAX: u64 = 3;
+
 /// What a disk needs on its filesystem besides data: the journal, twice while it is recreated, and maps.
 const FILESYSTEM_BYTES_MIN: u64 = 2 << 20;
 

@@ -9,9 +9,9 @@
 //! If all disks are slower than the clients, every request waits a little, none for long, and no copy is disconnected.
 
 use crate::queue::{MILLISECOND, Nanos, SECOND};
-use crate::setup::Setup;
+use crate::setup::{CLONE_CLIENTS_MAX, Setup};
 use crate::world::World;
-use quoin_types::{NodeId, quorum};
+use quoin_types::{EXTENT_BYTES, NodeId, quorum};
 
 /// The longest time that a healthy disk takes for one job, in multiples of its latency: see `queue_job`.
 const SLOWEST_SYNC: u64 = 4 * 20;
@@ -30,7 +30,7 @@ pub(crate) fn bound(setup: &Setup) -> Nanos {
     // A write to part of a block first reads the block, and that read may wait for another write. That makes three
     // round trips, each with the slowest healthy disk, and two hedged reads.
     let usual = 3 * (2 * delay + disk + held_back(setup)) + 2 * hedge + 50 * MILLISECOND;
-    usual + if setup.only_cuts_a_link { CUT_PAUSE_MAX } else { 0 }
+    usual + behind_fills(setup) + if setup.only_cuts_a_link { CUT_PAUSE_MAX } else { 0 }
 }
 
 /// How long a slow disk may delay a write: with so few clients, a storage node holds it back for 100 ms at most. It may
@@ -38,6 +38,14 @@ pub(crate) fn bound(setup: &Setup) -> Nanos {
 fn held_back(setup: &Setup) -> Nanos {
     let sync = |rate| (1 + WRITES_AHEAD) * SECOND / rate;
     setup.disk_writes_per_second.map_or(0, |rate| 100 * MILLISECOND + 2 * sync(rate))
+}
+
+/// W2: each open request of a clone may fill an extent first. If those do not fit into the volume's share of the gateway's
+/// memory together, they take turns, and each turn ends with a sync.
+fn behind_fills(setup: &Setup) -> Nanos {
+    let Some(rate) = setup.disk_writes_per_second.filter(|_| setup.has_sources) else { return 0 };
+    let in_a_turn = (setup.retained_bytes_max as u64 / 2).div_ceil(EXTENT_BYTES);
+    CLONE_CLIENTS_MAX * setup.depth as u64 / in_a_turn * (1 + WRITES_AHEAD) * SECOND / rate
 }
 
 /// How many writes of a checkpoint are on their way to the disk when a sync begins.
@@ -67,17 +75,20 @@ pub(crate) fn may_be_disconnected(world: &World, id: NodeId) -> bool {
 /// Checks how long a client waited for an answer.
 pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
     let bound = bound(setup);
-    let is_bounded = setup.troubles_one
-        || setup.only_cuts_a_link
-        || setup.only_migrates
-        || setup.disk_writes_per_second.is_some();
-    if !is_bounded || waited <= bound {
+    if !is_bounded(setup) || waited <= bound {
         return Ok(());
     }
     Err(format!("a client waited for {waited} ns, and at most {bound} ns are allowed"))
 }
 
-/// Reports a client that stopped waiting.
-pub(crate) fn timed_out(setup: &Setup, waited: Nanos) -> Result<(), String> {
-    answered(setup, waited.max(bound(setup) + 1))
+fn is_bounded(setup: &Setup) -> bool {
+    setup.troubles_one
+        || setup.only_cuts_a_link
+        || setup.only_migrates
+        || setup.disk_writes_per_second.is_some()
+}
+
+/// When a client stops waiting. If that were before the bound, nobody would know whether its request has kept it.
+pub(crate) fn patience(setup: &Setup) -> Nanos {
+    setup.client_timeout.max(if is_bounded(setup) { bound(setup) } else { 0 })
 }

@@ -6,7 +6,7 @@ use super::{CHECK_AGAIN, KEY_NAMES, Process, World};
 use crate::checker::sources_are_inherited;
 use crate::faults::{Fault, Kind};
 use crate::queue::{MILLISECOND, Nanos};
-use crate::setup::VolumeSetup;
+use crate::setup::{CLONE_CLIENTS_MAX, VolumeSetup};
 use quoin_api::v1;
 use quoin_cluster::{Retained, SnapshotState, State, Volume, VolumeStage};
 use quoin_cluster_manager::member::{Answer, Reply, Request};
@@ -127,7 +127,7 @@ impl World {
             name: format!("clone-{}", self.clones.count),
             segments: size_bytes.div_ceil(segment_bytes) as u32 + u32::from(random.permille(100)),
             segment_bytes,
-            clients: random.between(1, 3) as usize + usize::from(self.setup.shared),
+            clients: random.between(1, CLONE_CLIENTS_MAX) as usize + usize::from(self.setup.shared),
             key: (self.setup.has_keys && random.permille(700)).then(|| random.pick(&KEY_NAMES)),
             ..self.volumes[&like].setup.clone()
         };

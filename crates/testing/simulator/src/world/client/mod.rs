@@ -225,7 +225,7 @@ impl World {
         if self.clients[index].timer != timer || self.clients[index].is_retired {
             return;
         }
-        let client_timeout = self.setup.client_timeout;
+        let client_timeout = never_stalled::patience(&self.setup);
         let client = &self.clients[index];
         let Some(conn) = client.conn else { return self.open_export(index) };
         let oldest = client.pending.values().map(|pending| pending.start).min();
@@ -234,7 +234,7 @@ impl World {
         let persists = self.setup.shared && self.healed && !client.is_idle();
         if !persists && waits_since.is_some_and(|since| self.now - since > client_timeout) {
             if self.is_steady(waits_since.unwrap_or_default()) {
-                self.fail_if(never_stalled::timed_out(&self.setup, client_timeout));
+                self.fail_if(never_stalled::answered(&self.setup, client_timeout + 1));
             }
             // Another gateway may answer.
             if !self.healed {
