@@ -1,5 +1,5 @@
-//! Scenarios from files: weights of the kinds of faults, and the set-ups that runs may have. `docs/internals/simulator.md`
-//! describes the format. `scenarios.toml` has a table for each scenario with a name, and `scenarios/` an example of a file.
+//! Scenarios from files: weights of the kinds of faults, and the set-ups that runs may have.
+//! `scenarios.toml` has a table for each scenario with a name, and `scenarios/` an example of a file.
 
 use crate::faults::Kind;
 use crate::queue::MILLISECOND;
