@@ -2,7 +2,6 @@
 
 use super::steps::Leader;
 use super::*;
-use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::commands::{EndComparison, RaiseFormat};
 use quoin_cluster::{Command, Format};

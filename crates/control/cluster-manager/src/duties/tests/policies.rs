@@ -5,7 +5,6 @@ use super::*;
 use crate::duties::Duty;
 use crate::duties::policies::Policies;
 use crate::live::Surroundings;
-use crate::view::View;
 use quoin_cluster::commands::{BeginScheduled, CommitSnapshot, SetPolicy};
 use quoin_cluster::policy::{KEPT_MAX, Keep, Policy};
 

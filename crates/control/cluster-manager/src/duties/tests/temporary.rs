@@ -4,7 +4,6 @@ use super::steps::Leader;
 use super::*;
 use crate::duties::Duty;
 use crate::duties::temporary::TemporaryClones;
-use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::commands::{Attach, BeginSnapshot, CloneVolume, CommitSnapshot, CreateVolume};
 use quoin_cluster::rules::TEMPORARY_LABEL;
