@@ -20,6 +20,8 @@ pub const AT_ONCE: usize = 16;
 pub struct Rehearsed<'a, E> {
     /// By the volumes' names, each with the reason if its trial has failed.
     pub choices: Vec<(Choice<'a>, Option<E>)>,
+    /// Why they may not be the expected ones.
+    pub warnings: Vec<String>,
     /// Whether they fit into the cluster together.
     pub room: Result<(), Question>,
     /// The series of which nothing can be read.
@@ -61,12 +63,16 @@ pub async fn rehearse<'a, C: Caller>(
         caller.warn("the managers are too old to check objects, keys, pins and space beforehand");
     }
     let plan = make(listed, volumes, wish)?;
-    plan.warnings.iter().for_each(|warning| caller.warn(warning));
     let result_of = |choice: &Choice<'_>| tried.get(&(choice.series, backup_of(choice)?.id));
     let room =
         check_room(plan.choices.iter().filter_map(|choice| result_of(choice)?.as_ref().ok()?.as_ref()));
     let errors = Vec::from_iter(plan.choices.iter().map(|choice| result_of(choice)?.clone().err()));
-    Ok(Rehearsed { choices: plan.choices.into_iter().zip(errors).collect(), room, unreadable })
+    Ok(Rehearsed {
+        choices: plan.choices.into_iter().zip(errors).collect(),
+        warnings: plan.warnings,
+        room,
+        unreadable,
+    })
 }
 
 fn backup_of<'a>(choice: &Choice<'a>) -> Option<&'a Backup> {

@@ -64,6 +64,7 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
         unless_too_old(rehearse(client, args, wanted, backup).await)
     });
     let plan = Progress::spinner(client.output).during("checking the backups".to_owned(), planning).await?;
+    plan.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let room = if args.rollback.ignore_space { Ok(()) } else { plan.room.map_err(Failure::from) };
     if !args.rollback.dry_run {
         room.clone()?;

@@ -17,7 +17,6 @@ pub(super) async fn run(client: &Client) -> Result<Report, Failure> {
     Ok(Report::new(text, json!({ "standbys": all.iter().map(shape).collect::<Vec<_>>() })))
 }
 
-/// A length of time, in whole seconds.
 fn row(status: &StandbyStatus) -> Vec<String> {
     let (_, state) = state(status);
     let backup = status.fallback.as_ref().map_or("-", name_of).to_owned();
