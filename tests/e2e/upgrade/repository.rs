@@ -106,6 +106,22 @@ fn the_last_release_reads_what_this_version_has_backed_up_and_collects_none_of_i
     share_with(Version::Released);
 }
 
+#[test]
+fn a_demotion_is_undone_after_a_later_backup_even_with_old_managers_or_an_old_mover() {
+    for (managers, mover) in [(Version::Released, Version::Current), (Version::Current, Version::Released)] {
+        let shared = Shared::create();
+        let (mut roles, _) = shared.start_site(managers);
+        restart(&mut roles, "mover", "mover-1", mover);
+        until_open(&roles);
+        let ask = |words| ask(&roles, Version::Current, words);
+        ask("volume create db --size 1MiB");
+        ask("volume demote db");
+        assert_eq!(ask("volume demote db --undo")["role"], "primary");
+        let listed = ask("backup list");
+        assert_eq!([&listed["backups"][0]["final"], &listed["backups"][1]["final"]], [true, false]);
+    }
+}
+
 pub(super) fn share_with(old: Version) {
     let new = Version::Current;
     let shared = Shared::create();

@@ -321,7 +321,13 @@ impl Backups {
         self.jump_above(self.last_number);
         self.jump_above(unix_ms.saturating_mul(1000));
         self.last_job += JUMP;
-        self.pending.values_mut().for_each(|job| job.attempt = None);
+        for job in self.pending.values_mut() {
+            job.attempt = None;
+            // B8: they may have demoted its volume again, so this backup must not reopen it.
+            if let Task::BackUp { withdrawal, .. } = &mut job.task {
+                *withdrawal = None;
+            }
+        }
         // The lost managers may have been told to keep these backups for longer.
         for deletion in self.records.values_mut().filter_map(|record| record.deletion.as_mut()) {
             deletion.counted_ms = 0;

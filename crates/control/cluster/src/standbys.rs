@@ -105,8 +105,10 @@ impl Standby {
 /// Why a volume that is no standby admits no clients.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Demotion {
-    /// The names of the repositories that were sent a final backup, which was not withdrawn since.
+    /// The names of the repositories that were sent a final backup.
     pub repositories: BTreeSet<String>,
+    /// Those of them in which it was withdrawn since.
+    pub withdrawn: BTreeSet<String>,
 }
 
 /// B8: makes a backup take the place of a final one. Its job fails if a standby was promoted.
@@ -225,6 +227,6 @@ codec!(Point <=> v1::StandbyPoint {
     backup, restore, created_unix_ms, is_final, snapshot, origin_snapshot, group, every_seconds
 });
 codec!(Standby <=> v1::Standby { series, reached, earlier, round, is_exact, keeps_mark, notice });
-codec!(Demotion <=> v1::Demotion { repositories });
+codec!(Demotion <=> v1::Demotion { repositories, withdrawn });
 codec!(Withdrawal <=> v1::Withdrawal { dismissed_notices });
 codec!(AnnounceTask <=> v1::AnnounceTask { backup, notice, volume_id, volume, created_unix_ms, is_planned });

@@ -87,13 +87,8 @@ async fn check_final(repository: &Repository, series: Series, own: NoticeId) -> 
     Ok(())
 }
 
-/// The notices of a series. One counts as absent only if two listings in a row lack it.
 async fn notices_in(repository: &Repository, series: Series) -> Result<Vec<NoticeId>, Error> {
-    let mut all = Vec::new();
-    for _ in 0..2 {
-        all.extend(quoin_backup::notices(repository).await?.remove(&series).unwrap_or_default());
-    }
-    Ok(all)
+    Ok(quoin_backup::notices(repository).await?.remove(&series).unwrap_or_default())
 }
 
 /// B8: makes a backup that is not final, and then looks for notices. A planned promotion writes its notice, and then looks
@@ -108,7 +103,7 @@ pub(crate) async fn withdraw(
     check_not_promoted(repository, series, terms).await?;
     let outcome = back_up.await?;
     if let Outcome::Complete(_) = outcome {
-        // Managers that were recovered from an earlier state may not know of a later demotion.
+        // After a rebuild with a wrong clock, the new backup may seem to have the older data.
         let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
         if latest(&backups).is_none_or(|last| last.about.is_final) {
             return Err(Error::Refused(

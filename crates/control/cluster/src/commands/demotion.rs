@@ -54,7 +54,9 @@ impl Demote {
             volume.snapshot_mut(snapshot).expect("it was just begun").epoch = None;
             volume.shut_out();
             volume.successor = None;
-            volume.demotion.get_or_insert_default().repositories.insert(self.repository.clone());
+            let demotion = volume.demotion.get_or_insert_default();
+            demotion.withdrawn.remove(&self.repository);
+            demotion.repositories.insert(self.repository.clone());
         });
         // B8: an earlier withdrawal says nothing about this backup.
         cancel(state, volume, Task::is_withdrawal);
@@ -116,8 +118,8 @@ impl WithdrawDemotion {
 pub(super) fn note_withdrawal(state: &mut State, job: &Job) {
     let volume = state.living(job.volume_id).ok();
     let Some(mut demotion) = volume.and_then(|volume| volume.demotion.clone()) else { return };
-    demotion.repositories.remove(&job.repository);
-    if demotion.repositories.is_empty() {
+    demotion.withdrawn.insert(job.repository.clone());
+    if demotion.withdrawn == demotion.repositories {
         UndoDemotion { volume: job.volume_id }.apply(state).expect("it is demoted");
     } else {
         state.change_volume(job.volume_id, |volume| volume.demotion = Some(demotion));

@@ -58,12 +58,14 @@ pub(crate) async fn run(client: &Client, args: DemoteArgs) -> Result<Report, Fai
 
 async fn undo(client: &Client, volume: &Volume, force: bool) -> Result<Report, Failure> {
     let name = &volume.name;
-    let repositories =
-        volume.demotion.as_ref().filter(|_| !force).map_or(&[][..], |demotion| &demotion.repositories);
-    let mut needs_undo = repositories.is_empty();
-    for repository in repositories {
-        // The job would fail, too, but without naming the standby.
+    let v1::Demotion { repositories, withdrawn } =
+        volume.demotion.clone().filter(|_| !force).unwrap_or_default();
+    // A job would fail, too, but without naming the standby, and perhaps after those in other repositories.
+    for repository in &repositories {
         check_not_promoted(client, volume, repository).await?;
+    }
+    let mut needs_undo = repositories.is_empty();
+    for repository in repositories.iter().filter(|repository| !withdrawn.contains(repository)) {
         let request = v1::WithdrawDemotionRequest { volume: name.clone(), repository: repository.clone() };
         match client.ask(Cluster::withdraw_demotion, request).await {
             Err(status) if is_too_old(&status) => {

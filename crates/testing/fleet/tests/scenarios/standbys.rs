@@ -75,7 +75,7 @@ pub(crate) fn promote(site: &mut Site, name: &str, to: &str) -> Result<(), &'sta
 
 /// Demotes `db`, and returns the name of its final backup.
 pub(crate) fn demote(site: &mut Site) -> String {
-    let request = v1::DemoteVolumeRequest { volume: "db".into(), ..Default::default() };
+    let request = v1::DemoteVolumeRequest { volume: "db".into(), repository: "main".into() };
     let job = call(site, request).unwrap().job.unwrap().id;
     let Task::BackUp { name, .. } = site.finish(&[0], job).task else { panic!("no backup") };
     name

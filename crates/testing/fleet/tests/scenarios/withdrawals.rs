@@ -125,6 +125,16 @@ fn another_demotion_cancels_it() {
 }
 
 #[test]
+fn recovered_managers_only_finish_its_backup() {
+    let mut site = with_backup(1);
+    demote(&mut site);
+    let job = withdraw(&mut site);
+    site.until(&[0], true, |site| site.is_busy(0));
+    site.fleet.managers.recover_from_first();
+    assert_eq!((site.finish(&[0], job).stage, is_open(&site)), (JobStage::Done, false));
+}
+
+#[test]
 fn the_volume_stays_closed_while_another_repository_has_a_final_backup() {
     let mut site = with_backup(2);
     demote(&mut site);
@@ -142,7 +152,11 @@ fn the_volume_stays_closed_while_another_repository_has_a_final_backup() {
     });
     let job = withdraw(&mut site);
     assert_eq!((site.finish(&[0], job).stage, is_open(&site)), (JobStage::Done, false));
+    demote(&mut site);
     in_spare(&mut site, &|fleet| fleet.call(withdrawing("spare")).unwrap());
+    assert!(!is_open(&site), "the first repository has a final backup again");
+    let job = withdraw(&mut site);
+    site.finish(&[0], job);
     assert!(is_open(&site));
 }
 

@@ -68,8 +68,8 @@ fn standbys(t: &mut Trial) {
     let monday = backup(&t.site, "monday").map(|backup| v1::BackupRef { id, ..backup });
     let choice = request!(PromotionChoice, volume: "copy", backup: monday);
     t.ok(request!(PromoteStandbysRequest, choices: [choice], force: true));
-    finish(t, request!(DemoteVolumeRequest, volume: "db"));
-    finish(t, request!(WithdrawDemotionRequest, volume: "db"));
+    finish(t, request!(DemoteVolumeRequest, volume: "copy"));
+    finish(t, request!(WithdrawDemotionRequest, volume: "copy"));
     finish(t, request!(DemoteVolumeRequest, volume: "db"));
     t.ok(request!(UndoDemotionRequest, volume: "db"));
     t.ok(request!(DismissNoticesRequest, volume: "db", notices: 7_u64));
