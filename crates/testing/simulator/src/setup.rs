@@ -358,7 +358,7 @@ impl Setup {
         if setup.has_standbys {
             // Their rounds are seconds apart.
             setup.request_gap *= 2;
-            setup.backs_up_groups = setup.has_policy && !more.one_in(3);
+            setup.backs_up_groups = setup.has_policy && seed.is_multiple_of(2);
         }
         if setup.rot.is_some() {
             setup.has_old_gateway |= !setup.shared && more.one_in(5);

@@ -67,7 +67,7 @@ impl World {
         self.visitor_acts(series);
         let listed = self.observer.backups.listed(series).len();
         match self.fault_random.below(20) {
-            _ if self.setup.backs_up_groups && !self.fault_random.one_in(8) => {}
+            _ if self.setup.backs_up_groups && !self.fault_random.one_in(30) => {}
             0 => self.cancel_job(series.volume),
             _ if self.pending_jobs(series.volume).count() >= PENDING_MAX => {}
             1 => self.repair_or_delete_series(series),

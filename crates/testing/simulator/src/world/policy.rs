@@ -39,7 +39,7 @@ impl World {
     /// Creates the policy, or changes it.
     pub(crate) fn set_policy(&mut self) {
         let random = &mut self.fault_random;
-        let backs_up = self.setup.has_backups() && random.permille(900);
+        let backs_up = self.setup.has_backups() && (random.permille(900) || self.setup.backs_up_groups);
         let policy = v1::Policy {
             name: NAME.to_owned(),
             every_seconds: 60 * random.between(1, 2),

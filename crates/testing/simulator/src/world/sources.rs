@@ -59,6 +59,15 @@ impl World {
         let usable: Vec<u64> = usable.map(|snapshot| snapshot.id.0).collect();
         let snapshot = if usable.is_empty() { 0 } else { self.fault_random.pick(&usable) };
         let of = v1::SnapshotRef { volume_name: volume.name.clone(), id: snapshot, ..Default::default() };
+        // A rollback holds up the backups of its whole group, so the operator only sees to it that there are two volumes.
+        if self.setup.backs_up_groups {
+            match self.volumes.keys().filter(|id| self.closed_volume(**id).is_none()).count() {
+                0 | 1 if self.has_room_for_volume() => self.clone_volume(&volume, of),
+                3.. if !self.is_at_two_sites(id) => self.delete_volume(id),
+                _ => {}
+            }
+            return;
+        }
         if self.setup.has_restores
             && usable.len() <= SNAPSHOTS_MAX
             && self.fault_random.permille(RESTORES_PERMILLE)

@@ -101,7 +101,7 @@ impl World {
             self.undo_demotion(volume);
         } else if demoted.is_some() && self.fault_random.one_in(3) {
             self.withdraw_demotion(id);
-        } else if id != followed {
+        } else if id != followed && (demoted.is_some() || !self.setup.backs_up_groups) {
             self.when_unused(id, Fault::Conversion(id, series, backup.id));
         } else if self.has_room_for_volume() {
             self.create_standby(series);
