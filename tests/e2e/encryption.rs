@@ -298,8 +298,7 @@ fn the_examples_of_the_manual_work() {
     fs::copy(manager, dir.join("etc/quoin/cluster-manager.toml")).unwrap();
     keys::provide(keys.as_ref(), &["tenant-a", "tenant-a-2027", "tenant-b"]);
     for text in ["volume create db", "snapshot export", "--from db", "volume rewrap"] {
-        shell(&dir, &example("docs/volumes/encryption.md", text).replace("100GiB", "16MiB"), PATIENCE)
-            .ok();
+        shell(&dir, &example("docs/volumes/encryption.md", text).replace("100GiB", "16MiB"), PATIENCE).ok();
     }
     assert_eq!(dev.json(&["volume", "show", "db-test"])["encryption"]["key"], "tenant-a-2027");
 }

@@ -66,7 +66,7 @@ enum Task {
         #[arg(value_parser = Release::parse)]
         version: Option<Release>,
     },
-    /// Run one benchmark, or all but `database`, `cloud`, `steady` and `scale`
+    /// Run one benchmark, or all those that take only minutes and need no root
     Bench {
         #[command(subcommand)]
         benchmark: Option<bench::Benchmark>,
