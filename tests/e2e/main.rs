@@ -7,6 +7,7 @@
 //! `cargo test -p quoin-e2e NAME -- --nocapture`. `E2E_KEEP=1` keeps the directory of a failed test.
 
 mod admission;
+mod api;
 mod attach;
 mod backups;
 mod block_status;
