@@ -11,6 +11,7 @@ mod mutants;
 mod package;
 mod released;
 mod sim;
+mod site;
 mod soak;
 mod threads;
 mod tools;
@@ -40,10 +41,14 @@ enum Task {
         #[arg(long, value_delimiter = ',', conflicts_with = "package")]
         group: Vec<Group>,
     },
+    /// List the slow groups as JSON, or fail if this machine cannot run them all
+    Groups,
     /// Check the project's rules that no other tool checks
     Lint,
     /// Check the licenses, versions and sources of the dependencies
     Deny,
+    /// Check the dependencies for security advisories, over the network
+    Advisories,
     /// Check the format, lints and types of the Python files
     Python,
     /// Check the lints and types of the console's script
@@ -52,6 +57,10 @@ enum Task {
     Shell,
     /// Check the plugin for Proxmox VE and its tests
     Perl,
+    /// Check the workflows for GitHub
+    Workflows,
+    /// Build the manual as a site in target/site, and check its links
+    Site,
     /// Install the programs that the checks need, or say what is missing
     Tools,
     /// Build a Debian package and a tarball in target/package
@@ -154,12 +163,16 @@ fn main() -> ExitCode {
         Task::Test { all: true, .. } => checks::run(Selection::all()),
         Task::Test { package: None, group, .. } => checks::run(Selection::only(group)),
         Task::Test { package: Some(package), name, .. } => checks::run_for(&package, name.as_deref()),
+        Task::Groups => checks::list_groups(),
         Task::Lint => report("lint", lint::run),
         Task::Deny => report("dependencies", checks::deny),
+        Task::Advisories => report("advisories", checks::advisories),
         Task::Python => report("Python", checks::python::run),
         Task::Script => report("JavaScript", checks::script::run),
         Task::Shell => report("shell scripts", checks::shell::run),
         Task::Perl => report("Perl", checks::perl::run),
+        Task::Workflows => report("workflows", checks::workflows::run),
+        Task::Site => report("site", site::run),
         Task::Tools => report("tools", tools::all),
         Task::Package(options) => report("packages", || package::run(options.build())),
         Task::Image(options) => report("image", || image::run(options.build())),

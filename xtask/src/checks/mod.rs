@@ -9,6 +9,7 @@ pub(crate) mod script;
 pub(crate) mod shell;
 mod steps;
 mod times;
+pub(crate) mod workflows;
 
 pub(crate) use groups::{Group, Selection};
 
@@ -16,7 +17,8 @@ use crate::package::{self, Build};
 use crate::threads::join;
 use crate::tools::{self, conda};
 use crate::workspace::{self, PROFILE};
-use crate::{chart, lint, mutants, released, sim};
+use crate::{chart, lint, mutants, released, sim, site};
+use clap::ValueEnum;
 use std::thread;
 use steps::{Outcome, check, step, summarize};
 
@@ -41,6 +43,20 @@ pub(crate) fn run(mut selection: Selection) -> bool {
         }
         outcome.and(prepare().and_then(|| test(&selection)))
     })
+}
+
+/// Prints the groups' names if all can run here. Then the ordinary run and the soak have all that they need, too.
+pub(crate) fn list_groups() -> bool {
+    let groups = Group::value_variants();
+    let obstacles =
+        Vec::from_iter(groups.iter().filter_map(|group| Some(format!("{group}: {}", obstacle(*group)?))));
+    if !obstacles.is_empty() {
+        eprintln!("these groups cannot run here:\n{}", obstacles.join("\n"));
+        return false;
+    }
+    let names = groups.iter().filter_map(Group::to_possible_value).map(|value| value.get_name().to_owned());
+    println!("{}", serde_json::Value::from_iter(names));
+    true
 }
 
 /// Why a group cannot run on this machine.
@@ -72,9 +88,17 @@ pub(crate) fn report(name: &str, run: impl FnOnce() -> Result<(), String>) -> bo
 /// Checks the licenses, versions and sources of the dependencies against `deny.toml`. Advisories are left out, because
 /// they need the network, and a new one would fail an unrelated change.
 pub(crate) fn deny() -> Result<(), String> {
+    cargo_deny(&["licenses", "bans", "sources"])
+}
+
+pub(crate) fn advisories() -> Result<(), String> {
+    cargo_deny(&["advisories"])
+}
+
+fn cargo_deny(checks: &[&str]) -> Result<(), String> {
     conda::DENY.provide()?;
     let mut command = workspace::in_root(conda::DENY.command());
-    workspace::run(command.args(["--workspace", "--locked", "check", "licenses", "bans", "sources"]))
+    workspace::run(command.args(["--workspace", "--locked", "check"]).args(checks))
 }
 
 /// Builds everything that the other steps run, and the benchmarks, and fetches the tools meanwhile. A warning fails the
@@ -166,6 +190,8 @@ fn without_clusters() -> Outcome {
         .and(check("Python", python::run))
         .and(check("JavaScript", script::run))
         .and(check("shell scripts", shell::run))
+        .and(check("workflows", workflows::run))
+        .and(check("site", site::run))
         .and(check("doc tests", || workspace::run(&mut doc_tests)))
         .and(check("chart", || chart::check(&workspace::built("quoin"))))
         .and(step("the crates' tests", || tests("not package(quoin-e2e)")))

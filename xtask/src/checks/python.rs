@@ -1,9 +1,9 @@
-//! Checks the format and the lints of all Python files, and the types of the independent decoder of backups.
+//! Checks the format and the lints of all Python files, and the types of the decoder of backups and the example client.
 
-use crate::tools::{backups, python};
+use crate::tools::{backups, grpc, python};
 use crate::workspace;
 
-const DIRS: [&str; 2] = ["tests/decoder", "xtask/src"];
+const DIRS: [&str; 3] = ["deploy/api", "tests/decoder", "xtask/src"];
 const RUFF: [&str; 4] = ["--isolated", "--no-cache", "--line-length=120", "--target-version=py311"];
 /// Errors, likely bugs, the order of imports, and outdated or roundabout code.
 const RULES: &str = "--select=E,W,F,I,B,UP,SIM,RUF";
@@ -13,5 +13,7 @@ pub(crate) fn run() -> Result<(), String> {
     backups::provide_libraries()?;
     workspace::run(python::tool("ruff").args(["format", "--diff"]).args(RUFF).args(DIRS))?;
     workspace::run(python::tool("ruff").args(["check", RULES]).args(RUFF).args(DIRS))?;
-    workspace::run(python::tool("mypy").args(["--strict", "--cache-dir=/dev/null", "tests/decoder"]))
+    let mut mypy = python::tool("mypy");
+    mypy.env("MYPYPATH", grpc::generate()?);
+    workspace::run(mypy.args(["--config-file=.config/mypy.ini", "deploy/api", "tests/decoder"]))
 }

@@ -5,8 +5,10 @@ use crate::workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+pub(crate) const ACTIONLINT: Program = Program { name: "actionlint", package: "actionlint=1.7.12" };
 pub(crate) const DENY: Program = Program { name: "cargo-deny", package: "cargo-deny=0.19.0" };
 pub(crate) const HELM: Program = Program { name: "helm", package: "kubernetes-helm=4.2.0" };
+pub(crate) const MDBOOK: Program = Program { name: "mdbook", package: "mdbook=0.5.2" };
 pub(crate) const NEXTEST: Program = Program { name: "cargo-nextest", package: "cargo-nextest=0.9.132" };
 pub(super) const RCLONE: Program = Program { name: "rclone", package: "rclone=1.73.3" };
 pub(super) const SEAWEEDFS: Program = Program { name: "weed", package: "seaweedfs=4.18" };

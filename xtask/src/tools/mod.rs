@@ -7,6 +7,7 @@ pub(crate) mod apt;
 pub(crate) mod backups;
 pub(crate) mod chart;
 pub(crate) mod conda;
+pub(crate) mod grpc;
 pub(crate) mod guest;
 pub(crate) mod iscsi;
 pub(crate) mod machines;
@@ -40,6 +41,8 @@ pub(crate) fn all() -> Result<(), String> {
 pub(crate) fn for_full_run() -> Result<(), String> {
     conda::NEXTEST.provide()?;
     conda::DENY.provide()?;
+    conda::ACTIONLINT.provide()?;
+    conda::MDBOOK.provide()?;
     chart::provide()?;
     python::provide()?;
     for_perl()?;
@@ -50,6 +53,7 @@ pub(crate) fn for_end_to_end() -> Result<(), String> {
     system::provide(system::FOR_TESTS, "the end-to-end tests")?;
     for_postgres()?;
     backups::provide()?;
+    grpc::provide()?;
     iscsi::provide()?;
     web::provide()?;
     guest::fetch()

@@ -1,6 +1,6 @@
 //! The tools that check Python files and shell scripts.
 
-use super::{backups, fetch, pip};
+use super::{backups, fetch, grpc, pip};
 use crate::workspace;
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,11 +15,13 @@ pub(crate) fn provide() -> Result<(), String> {
     })
 }
 
-/// Runs one of them in the project's root. It can see the decoder's libraries.
+/// Runs one of them in the project's root. It can see the libraries of the decoder and of gRPC.
 pub(crate) fn tool(name: &str) -> Command {
     let mut path = dir().into_os_string();
-    path.push(":");
-    path.push(backups::libraries());
+    for libraries in [backups::libraries(), grpc::libraries()] {
+        path.push(":");
+        path.push(libraries);
+    }
     let mut python = workspace::in_root(Command::new("python3"));
     python.env("PYTHONPATH", path).args(["-m", name]);
     python
