@@ -45,6 +45,7 @@ use std::process::ExitCode;
 
 /// Does what the command line says.
 pub fn run() -> ExitCode {
+    quoin_os::processor::avoid_oversized_huge_pages();
     quoin_service::build::set_commit(env!("QUOIN_BUILT_FROM"));
     let words: Vec<OsString> = std::env::args_os().collect();
     let as_json = asks_for_json(&words);

@@ -87,12 +87,6 @@ impl Context {
     }
 }
 
-/// The size of the kernel's pages.
-pub(crate) fn page_bytes() -> u64 {
-    // SAFETY: the call takes only a number.
-    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as u64 }
-}
-
 fn checked(result: c_long) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }

@@ -12,6 +12,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::io::{Errno, ReadWriteFlags, pread, pwritev2};
 use std::fs;
 use std::io::{self, IoSlice};
+use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -151,6 +152,13 @@ impl Direct {
 pub(crate) fn is_aligned(slice: &[u8]) -> bool {
     slice.as_ptr().addr().is_multiple_of(DIRECT_BYTES as usize)
         && slice.len().is_multiple_of(DIRECT_BYTES as usize)
+}
+
+/// Whether a write may bypass the page cache. If it shares a page with a write through the cache, that page could undo
+/// it, or Linux could fail to drop the page and report an I/O error. Linux may take any direct write through the cache.
+pub(crate) fn has_whole_pages(pieces: &[impl Deref<Target = [u8]>], offset: u64, page_bytes: u64) -> bool {
+    let length: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
+    offset.is_multiple_of(page_bytes) && length.is_multiple_of(page_bytes)
 }
 
 /// Panics unless offset and length are aligned as direct writes need it.

@@ -1,11 +1,11 @@
 //! Real files.
 
-use crate::direct::Direct;
+use crate::direct::{Direct, has_whole_pages};
 use crate::filesystem::{self, Filesystem};
 use crate::lock::{Lock, lock_file};
 use crate::os_map::Maps;
 use crate::write_out::{start_write_out, write_out};
-use crate::{Dir, File, OpenMode, Queueing};
+use crate::{DIRECT_BYTES, Dir, File, OpenMode, Queueing};
 use quoin_os::landing::Landing;
 use quoin_os::run_queue::RunQueue;
 use quoin_types::Moment;
@@ -135,6 +135,7 @@ impl Dir for OsDir {
 
 pub(crate) struct OsFile {
     pub(crate) file: fs::File,
+    page_bytes: u64,
     knows_cache: AtomicBool,
     /// The same file, opened again for the first direct read or write; `None` if the filesystem does not support them.
     direct: OnceLock<Option<Direct>>,
@@ -210,13 +211,17 @@ impl File for OsFile {
     }
 
     fn write_direct_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        if !self.direct().map_or(Ok(false), |direct| direct.write(slices, offset, ReadWriteFlags::empty()))? {
+        let direct = self.direct().filter(|_| has_whole_pages(slices, offset, self.page_bytes));
+        if !direct.map_or(Ok(false), |direct| direct.write(slices, offset, ReadWriteFlags::empty()))? {
             self.write_vectored_at(slices, offset)?;
         }
         Ok(())
     }
 
     fn write_durably_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        if !has_whole_pages(slices, offset, self.page_bytes) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let unused = || self.durable.lock().unwrap_or_else(PoisonError::into_inner);
         let opened = unused().pop();
         let direct = opened
@@ -288,13 +293,26 @@ impl File for OsFile {
     }
 
     fn drop_cached(&self, offset: u64, length: u64) -> io::Result<()> {
-        Ok(fadvise(&self.file, offset, NonZeroU64::new(length), FileAdvice::DontNeed)?)
+        // The kernel drops only whole pages, so whole blocks must take their neighbours in a larger page along.
+        let has_whole_blocks =
+            length > 0 && offset.is_multiple_of(DIRECT_BYTES) && length.is_multiple_of(DIRECT_BYTES);
+        let unit = if has_whole_blocks { self.page_bytes } else { 1 };
+        let start = offset - offset % unit;
+        let length = (offset + length).next_multiple_of(unit) - start;
+        Ok(fadvise(&self.file, start, NonZeroU64::new(length), FileAdvice::DontNeed)?)
     }
 }
 
 impl OsFile {
     pub(crate) fn new(file: fs::File, landing: Arc<Landing>) -> Self {
-        Self { file, knows_cache: true.into(), direct: OnceLock::new(), durable: Mutex::default(), landing }
+        Self {
+            file,
+            page_bytes: quoin_os::processor::page_bytes(),
+            knows_cache: true.into(),
+            direct: OnceLock::new(),
+            durable: Mutex::default(),
+            landing,
+        }
     }
 
     fn direct(&self) -> Option<&Direct> {
@@ -333,5 +351,24 @@ fn if_supported(result: rustix::io::Result<()>) -> io::Result<()> {
     match result {
         Err(Errno::OPNOTSUPP) => Ok(()),
         result => Ok(result?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: usize = 64 << 10;
+
+    #[test]
+    fn a_durable_write_to_a_part_of_a_large_page_is_left_to_the_page_cache() {
+        // A temporary directory may be in memory.
+        let file = tempfile::tempfile_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let file = OsFile { page_bytes: PAGE as u64, ..OsFile::new(file, Arc::default()) };
+        let results = [(0, 4096), (4096, PAGE), (PAGE, PAGE)].map(|(offset, bytes)| {
+            file.write_durably_at(&[IoSlice::new(&vec![1; bytes])], offset as u64)
+                .map_err(|error| error.kind())
+        });
+        assert_eq!(results, [Err(io::ErrorKind::Unsupported), Err(io::ErrorKind::Unsupported), Ok(())]);
     }
 }

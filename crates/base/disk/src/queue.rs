@@ -5,7 +5,7 @@
 
 use crate::aio::{self, Context, Control};
 use crate::aligned::{Unfilled, aligned_copy};
-use crate::direct::is_aligned;
+use crate::direct::{has_whole_pages, is_aligned};
 use crate::os::SLICES_MAX;
 use crate::{DIRECT_BYTES, File};
 use bytes::Bytes;
@@ -95,7 +95,7 @@ impl<T> Queue<T> {
             Queueing::Model { seed } => (None, seed),
         };
         Ok(Self {
-            page_bytes: if context.is_some() { aio::page_bytes() } else { DIRECT_BYTES },
+            page_bytes: if context.is_some() { quoin_os::processor::page_bytes() } else { DIRECT_BYTES },
             context,
             random: Random::new(seed),
             if_busy,
@@ -143,10 +143,10 @@ impl<T> Queue<T> {
     /// Adds a write like [`File::write_direct_at`]. It is refused if it has more than 1,024 pieces, or one that is not
     /// aligned as by [`aligned_copy`], or if it covers only a part of one of the kernel's pages.
     pub fn write(&mut self, file: Arc<dyn File>, offset: u64, pieces: Vec<Bytes>, tag: T) {
-        // Linux may take any direct write through the cache. The rest of its page could then undo another one.
-        let bytes: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
-        let has_whole_pages = offset.is_multiple_of(self.page_bytes) && bytes.is_multiple_of(self.page_bytes);
-        if has_whole_pages && pieces.len() <= SLICES_MAX && pieces.iter().all(|piece| is_aligned(piece)) {
+        if has_whole_pages(&pieces, offset, self.page_bytes)
+            && pieces.len() <= SLICES_MAX
+            && pieces.iter().all(|piece| is_aligned(piece))
+        {
             self.add(Request { file, offset, transfer: Transfer::Write(pieces), tag });
         } else {
             self.ended.push((tag, Outcome::Refused));

@@ -112,7 +112,7 @@ fn durable_writes_are_seen_by_reads() {
         let bytes: Vec<u8> = (0..3 << 20).map(|i: u32| (i % 251) as u8).collect();
         let slices: Vec<IoSlice<'_>> = bytes.chunks(5003).map(IoSlice::new).collect();
         if let Err(error) = file.write_durably_at(&slices, 4096) {
-            // Before Linux 6.6, tmpfs has no direct writes.
+            // Before Linux 6.6, tmpfs has no direct writes. And these are not whole pages if those are large.
             assert_eq!(error.kind(), ErrorKind::Unsupported);
             file.write_vectored_at(&slices, 4096).unwrap();
         }
@@ -134,22 +134,30 @@ fn a_read_without_readahead_brings_only_its_own_pages() {
     let temporary = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let dir = OsDir::open(temporary.path()).unwrap();
     let file = dir.open("a", OpenMode::CreateNew).unwrap();
-    file.write_at(&vec![7; 4 << 20], 0).unwrap();
+    let page_bytes = quoin_os::processor::page_bytes();
+    file.write_at(&vec![7; 1024 * page_bytes as usize], 0).unwrap();
     file.sync().unwrap();
-    file.drop_cached(0, 4 << 20).unwrap();
+    file.drop_cached(0, 1024 * page_bytes).unwrap();
     file.expect_random_reads().unwrap();
     let mut page = [0; 4096];
     let mut from_the_device = 0;
     for number in [0, 1, 2, 500, 501, 900, 10, 11] {
         let before = bytes_read_from_devices();
-        file.read_at(&mut page, number * 4096).unwrap();
+        file.read_at(&mut page, number * page_bytes).unwrap();
         assert_eq!(page, [7; 4096]);
         // Not everything is dropped: pages that a processor has not yet put on the kernel's lists stay.
         let read = bytes_read_from_devices() - before;
-        assert!(read <= 4096, "page {number} brought {read} bytes");
+        assert!(read <= page_bytes, "page {number} brought {read} bytes");
         from_the_device += read;
     }
     assert!(from_the_device > 0, "nothing was dropped");
+
+    let before = bytes_read_from_devices();
+    for number in [1, 500, 900] {
+        file.drop_cached(number * page_bytes, 4096).unwrap();
+        file.read_at(&mut page, number * page_bytes).unwrap();
+    }
+    assert!(bytes_read_from_devices() > before, "a single block is dropped, even from a larger page");
 }
 
 /// How many bytes this thread has read from devices so far (proc_pid_io(5)).

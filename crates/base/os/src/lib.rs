@@ -13,6 +13,7 @@ pub mod control_groups;
 pub mod freeze;
 pub mod inherited;
 pub mod landing;
+pub mod processor;
 pub mod read_only;
 pub mod resources;
 pub mod run_queue;
