@@ -1,13 +1,20 @@
 //! TLS with a server certificate: rustls, TLS 1.2 and 1.3.
 
 use crate::TlsError;
-use rustls::RootCertStore;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ServerConfig, WebPkiClientVerifier};
+use rustls::{CipherSuite, RootCertStore};
 use std::sync::Arc;
 use x509_parser::extensions::GeneralName;
+
+/// What a server without instructions for AES prefers. Any other lets the client choose.
+const CHACHA20: [CipherSuite; 3] = [
+    CipherSuite::TLS13_CHACHA20_POLY1305_SHA256,
+    CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+    CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+];
 
 /// Whether clients must present a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -31,7 +38,9 @@ pub(crate) fn configure(
     clients: ClientCertificates,
     client_ca: Option<&[u8]>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let mut provider = aws_lc_rs::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| !CHACHA20.contains(&suite.suite()));
+    let provider = Arc::new(provider);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(credentials("TLS"))?;
@@ -54,7 +63,10 @@ pub(crate) fn configure(
     };
     let key = PrivateKeyDer::from_pem_slice(key).map_err(credentials("the key"))?;
     let chain = certificates("the certificate", chain)?;
-    Ok(Arc::new(builder.with_single_cert(chain, key).map_err(credentials("the certificate and its key"))?))
+    let mut config =
+        builder.with_single_cert(chain, key).map_err(credentials("the certificate and its key"))?;
+    config.ignore_client_order = !quoin_os::processor::has_aes();
+    Ok(Arc::new(config))
 }
 
 /// Makes the configuration of a server that asks clients for no certificate, for those who use rustls themselves.

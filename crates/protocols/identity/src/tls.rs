@@ -157,7 +157,9 @@ impl Security {
             .with_client_cert_verifier(Arc::new(HasKey))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(own.for_tls)));
         config.alpn_protocols = vec![Protocol::Grpc.name(), Protocol::Frames.name()];
-        (config.send_tls13_tickets, config.ignore_client_order) = (0, true);
+        config.send_tls13_tickets = 0;
+        // The end without instructions for AES chooses the cipher.
+        config.ignore_client_order = !quoin_os::processor::has_aes();
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
         let (_, session) = stream.get_ref();

@@ -18,13 +18,16 @@ const CERTIFICATES_MAX: usize = 8;
 /// Certificates are checked as of this moment in 2033, so that a wrong clock shuts nobody out.
 const FIXED_TIME: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(2_000_000_000));
 
-/// AES-128 comes first, because it is the fastest where processors support it.
+/// AES-128 comes first, because it is the fastest where processors support it. Elsewhere ChaCha20 does.
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    let cipher_suites = vec![
+    let mut cipher_suites = vec![
         cipher_suite::TLS13_AES_128_GCM_SHA256,
         cipher_suite::TLS13_AES_256_GCM_SHA384,
         cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
     ];
+    if !quoin_os::processor::has_aes() {
+        cipher_suites.rotate_right(1);
+    }
     Arc::new(CryptoProvider { cipher_suites, ..default_provider() })
 });
 

@@ -2,6 +2,9 @@ use super::*;
 use futures_util::FutureExt;
 use quoin_identity::{HandshakeError, Origin, Protocol, Security, Untrusted};
 use quoin_types::identity::Role;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 
 fn security(credentials: Option<Credentials>, trust: Trust) -> Security {
@@ -48,4 +51,30 @@ async fn a_revocation_ends_a_connection_and_refuses_the_next() {
         handshake(&client, &server).await,
         Ok(Origin::Untrusted(Untrusted::Revoked("gateway/a".to_owned())))
     );
+}
+
+#[tokio::test]
+async fn chacha20_is_used_if_either_end_lacks_instructions_for_aes() {
+    let aes = cipher_suite::TLS13_AES_128_GCM_SHA256;
+    let chacha = cipher_suite::TLS13_CHACHA20_POLY1305_SHA256;
+    let fastest_here = if quoin_os::processor::has_aes() { aes } else { chacha };
+    let ca = authority();
+    let server = security(Some(member(&ca, "manager/1", 1)), trust(&ca, &[]));
+    for (cipher_suites, expected) in
+        [(vec![chacha, aes], chacha), (vec![aes, chacha], fastest_here), (vec![aes], aes)]
+    {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(ca.to_message().certificate.into()).unwrap();
+        let provider = Arc::new(CryptoProvider { cipher_suites, ..default_provider() });
+        let config = rustls::ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connect = tokio_rustls::TlsConnector::from(Arc::new(config))
+            .connect("manager.quoin.internal".try_into().unwrap(), near);
+        let (client, _) = tokio::try_join!(connect, server.accept_tls(far)).unwrap();
+        assert_eq!(client.get_ref().1.negotiated_cipher_suite(), Some(expected));
+    }
 }
