@@ -76,7 +76,7 @@ struct Flag(AtomicBool);
 
 impl Wake for Flag {
     fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.store(true, Ordering::Release);
     }
 }
 
@@ -89,7 +89,7 @@ impl<'a, T> Task<'a, T> {
     /// Goes on as far as the answers allow. Returns the result once; do not call it again after that.
     pub fn poll(&mut self) -> Option<T> {
         let waker = Waker::from(self.is_woken.clone());
-        while self.is_woken.0.swap(false, Ordering::Relaxed) {
+        while self.is_woken.0.swap(false, Ordering::Acquire) {
             if let Poll::Ready(result) = self.operation.poll_unpin(&mut Context::from_waker(&waker)) {
                 return Some(result);
             }
