@@ -6,7 +6,7 @@ use super::record::Record;
 use super::roles::{self, Place};
 use super::service::Service;
 use super::settings::{self, CA_FILE, Managers};
-use super::{MachineArgs, StepArgs};
+use super::{MachineArgs, StepArgs, ports};
 use crate::client::Cluster;
 use crate::command::token;
 use crate::common_args::Output;
@@ -57,7 +57,10 @@ pub(crate) async fn run(args: InitArgs) -> Result<(), Failure> {
     let token = invite(&host, &mut record, managers).await?.map(|token| token.to_text().as_str().to_owned());
     text += roles::warn_of_few(place.managers.len());
     text += &next_steps(token.as_deref().unwrap_or_default(), managers);
+    let warnings = ports::check_firewalld(&host);
+    text += ports::reminder(&warnings);
     let mut json = place.to_json(&record);
+    json["warnings"] = warnings.into();
     json["token"] = token.into();
     host.finish(&text, json)
 }

@@ -3,6 +3,7 @@
 //! Only this machine's own files count. A login, a variable or a dev cluster could lead to another cluster.
 
 use super::CONFIG_DIR;
+use super::firewalld;
 use super::host::{Host, output_of};
 use super::record::Record;
 use super::service::Service;
@@ -143,8 +144,11 @@ pub(super) async fn enroll(
     };
     let mut file =
         invitation.join(&managers, own.key, who).await.map_err(|error| match error.is_unanswered {
-            true => Failure::from(error)
-                .hint(format!("see that this machine can reach {}, and try again", managers.join(", "))),
+            true => Failure::from(error).hint(format!(
+                "see that this machine can reach {}, and try again; if firewalld runs there, it needs `{}`",
+                managers.join(", "),
+                firewalld::ENABLE
+            )),
             false => Failure::from(error),
         })?;
     file.notes.managers = managers;

@@ -6,11 +6,13 @@
 
 mod address;
 pub(crate) mod disk;
+mod firewalld;
 mod host;
 pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod leave;
 mod membership;
+mod memory;
 mod paste;
 mod ports;
 mod record;

@@ -2,9 +2,9 @@
 //! they only call the managers, and then the first write hangs. This only warns, and changes no firewall.
 
 use super::host::{Host, output_of};
-use super::membership;
 use super::record::Record;
 use super::service::Service;
+use super::{firewalld, membership};
 use crate::client::Cluster;
 use crate::failure::Failure;
 use futures_util::future::join_all;
@@ -25,13 +25,24 @@ struct Port {
 
 /// Prints the warnings, and returns them for the JSON.
 pub(super) async fn check(host: &Host, record: &Record) -> Vec<String> {
+    let own = check_firewalld(host);
     if host.is_dry_run {
-        return Vec::new();
+        return own;
     }
     let found = try_all(host, record).await;
     let warnings =
         found.unwrap_or_else(|failure| vec![format!("the ports were not tried: {}", failure.message)]);
     host.warn(&warnings, HINT);
+    [own, warnings].concat()
+}
+
+/// The part of [`check`] that needs no other machine.
+pub(super) fn check_firewalld(host: &Host) -> Vec<String> {
+    let warnings = Vec::from_iter(firewalld::warning());
+    host.warn(
+        &warnings,
+        "add --zone to the first command if the cluster's network is not in the default zone",
+    );
     warnings
 }
 

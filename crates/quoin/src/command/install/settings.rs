@@ -1,6 +1,7 @@
 //! The text of the roles' files. Nothing here reads or writes one.
 
 use super::address::wildcard;
+use super::memory;
 use super::record::{Disk, Record};
 use super::service::Service;
 use crate::options::setting::Text;
@@ -12,7 +13,7 @@ use toml::de::DeTable;
 
 pub(super) const MANAGER_PORT: u16 = 7400;
 const GATEWAY_ADMIN_PORT: u16 = 7421;
-const MOVER_PORT: u16 = 7470;
+pub(super) const MOVER_PORT: u16 = 7470;
 const CONSOLE_PORT: u16 = 7480;
 const NBD_PORT: u16 = 10809;
 /// The ports of a manager and a gateway.
@@ -109,6 +110,7 @@ fn server(record: &Record, port: u16) -> Lines {
 }
 
 fn file(service: &Service, record: &Record, mut lines: Lines) -> String {
+    lines.extend(memory::settings(service, quoin_os::resources::memory_bytes()));
     lines.extend([("machine", Value::from(record.name.as_str())), ("log_format", Value::from("json"))]);
     let mut text = format!(
         "# You may edit this file. /usr/share/doc/quoin/deploy/config/{}.toml explains the settings.\n",

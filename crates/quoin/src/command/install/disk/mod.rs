@@ -94,6 +94,7 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     if !host.is_dry_run {
         source.check_mounted(&service.data_dir())?;
     }
+    let unlabelled = label(&host, &source, &service.data_dir());
     membership::admit(&host, &record, &service, &Principal::new(Role::StorageNode, &name)).await?;
     roles::update_managers(&host, &found.managers)?;
     service.configure(&host, &settings::node(&record, &disk, &found.managers))?;
@@ -104,7 +105,7 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     let closed = ports::check(&host, &record).await;
     let directory = service.data_dir().display().to_string();
     let next = ports::reminder(&closed).to_owned() + &next_step(&all, found.has_witness);
-    let warnings: Vec<String> = warning.into_iter().chain(closed).collect();
+    let warnings: Vec<String> = warning.into_iter().chain(unlabelled).chain(closed).collect();
     let text = format!("Storage node {name} runs on {}, at port {}.\n{next}", source.path, disk.port);
     let address = format!("{}:{}", record.address, disk.port);
     host.finish(
@@ -145,9 +146,12 @@ fn make_filesystem(host: &Host, source: &Source, disk: &Disk) -> Result<(), Fail
     }
     match disk.filesystem.as_deref() {
         Some("xfs") => {
-            host.run("mkfs.xfs", &["-q", "-f", "-L", LABEL, "-m", &format!("uuid={uuid}"), path])?;
+            host.run(
+                "mkfs.xfs",
+                &["-q", "-f", "-b", "size=4096", "-L", LABEL, "-m", &format!("uuid={uuid}"), path],
+            )?;
         }
-        _ => host.run("mkfs.ext4", &["-q", "-F", "-m", "0", "-L", LABEL, "-U", uuid, path])?,
+        _ => host.run("mkfs.ext4", &["-q", "-F", "-b", "4096", "-m", "0", "-L", LABEL, "-U", uuid, path])?,
     }
     if !host.is_dry_run {
         File::open(path).and_then(|device| device.sync_all()).map_err(cannot("sync", Path::new(path)))?;
@@ -155,6 +159,17 @@ fn make_filesystem(host: &Host, source: &Source, disk: &Disk) -> Result<(), Fail
         let _ = output_of("udevadm", &["trigger", "--action=change", path]);
     }
     Ok(())
+}
+
+/// A new filesystem has no labels for SELinux, while a directory keeps those of its own. Returns a warning.
+fn label(host: &Host, source: &Source, point: &Path) -> Option<String> {
+    if source.device.is_none() || !Path::new("/sys/fs/selinux/enforce").exists() {
+        return None;
+    }
+    let failure = host.run("restorecon", &["-R", &point.to_string_lossy()]).err();
+    let warning = failure.map(|failure| format!("the disk has no labels for SELinux: {}", failure.message));
+    host.warn(warning.as_slice(), "install policycoreutils, and repeat this command");
+    warning
 }
 
 fn next_step(nodes: &[Node], has_witness: bool) -> String {
