@@ -200,6 +200,17 @@ fn verify(world: &mut World, series: Series, backup: Backup) -> Result<Verified,
     Ok(Verified { backup, bytes, needs })
 }
 
+/// A listing has shown a backup that the highest head may not have. Nothing was promised about it, so it need not be whole.
+pub(crate) fn note_listed(world: &mut World, series: Series, backup: &Backup) -> Result<(), String> {
+    let is_new = !world.observer.backups.of(series).verified.contains_key(&backup.id);
+    if is_new && inspect(world, async |repository| read(repository, series, backup).await).0.is_ok() {
+        mark!("backups.listed_without_head");
+        let verified = verify(world, series, backup.clone())?;
+        world.observer.backups.of(series).verified.insert(backup.id, verified);
+    }
+    Ok(())
+}
+
 fn follow_head(world: &mut World, series: Series) -> Result<(), String> {
     let folder = format!("heads/{series}/");
     let names = world.bucket.objects.objects.range(folder.clone()..).map(|(name, _)| name);

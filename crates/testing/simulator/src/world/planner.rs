@@ -2,7 +2,7 @@
 //! No object is ever lost here, so nobody waits for their answers; `fleet` tests the fallback.
 
 use super::World;
-use crate::checker::backups_are_whole::inspect;
+use crate::checker::backups_are_whole::{inspect, note_listed};
 use futures_util::FutureExt;
 use quoin_api::v1;
 use quoin_backup::{Backup, Description, Series};
@@ -28,10 +28,22 @@ impl Caller for Operator {
     }
 }
 
+fn all_backups(listed: &[Listed]) -> impl Iterator<Item = (Series, &Backup)> {
+    listed
+        .iter()
+        .flat_map(|one| one.backups.iter().chain(&one.unconfirmed).map(|backup| (one.series, backup)))
+}
+
 impl World {
     fn listing(&mut self) -> Vec<Listed> {
         let (listed, _) = inspect(self, async |repository| quoin_mover::list(repository, None, None).await);
-        listed.expect("nothing damages the repository")
+        let listed = listed.expect("nothing damages the repository");
+        if let Err(problem) =
+            all_backups(&listed).try_for_each(|(series, backup)| note_listed(self, series, backup))
+        {
+            self.fail(problem);
+        }
+        listed
     }
 
     /// What `VOLUME@latest` restores.
@@ -75,7 +87,7 @@ impl World {
                 &wish,
                 async |_| listed.clone(),
                 async |request| {
-                    self.check_instants(&request);
+                    self.check_instants(&request, listed.as_deref().unwrap_or_default());
                     self.promote_all(request);
                     Ok(())
                 },
@@ -98,9 +110,14 @@ impl World {
     }
 
     /// Standbys that are promoted together get backups of one run of their policy.
-    fn check_instants(&mut self, request: &v1::PromoteStandbysRequest) {
-        let backups = request.choices.iter().map(|choice| self.backup_of(choice));
-        let runs = Vec::from_iter(backups.map(|found| Some(found?.1.about.group?.id)));
+    fn check_instants(&mut self, request: &v1::PromoteStandbysRequest, listed: &[Listed]) {
+        let runs = Vec::from_iter(request.choices.iter().map(|choice| {
+            let id = choice.backup.as_ref()?.id.as_ref()?;
+            let found = all_backups(listed).find(|(_, backup)| quoin_mover::head_of(backup.id) == *id);
+            // A standby may have a backup that was deleted since.
+            let backup = found.map(|(_, backup)| backup.clone()).or_else(|| Some(self.backup_of(choice)?.1));
+            Some(backup?.about.group?.id)
+        }));
         if runs.len() > 1 {
             mark!("standbys.group_is_promoted");
             if runs.iter().any(|run| run.is_none() || *run != runs[0]) {
