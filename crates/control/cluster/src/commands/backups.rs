@@ -5,6 +5,7 @@ use crate::backups::{Attempt, FAILURES_MAX, Head, JOBS_MAX, Job, JobStage, Repos
 use crate::codec::{Codec, CodecError, codec};
 use crate::restores::{PinnedBackup, UnclaimedPin};
 use crate::snapshot_names::{unused_name, utc};
+use crate::standbys::Withdrawal;
 use crate::{Refusal, Snapshot, State, rules};
 use quoin_api::v1;
 use quoin_types::{InstanceId, SnapshotId, VolumeId};
@@ -31,6 +32,16 @@ codec!(BeginBackup <=> v1::BeginBackupCommand { repository_id, repository, volum
 
 impl BeginBackup {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        self.begin(state, false, None).map(|(outcome, _)| outcome)
+    }
+
+    /// Also returns the backup's snapshot.
+    pub(super) fn begin(
+        &self,
+        state: &mut State,
+        is_final: bool,
+        withdrawal: Option<Withdrawal>,
+    ) -> Result<(Outcome, SnapshotId), Refusal> {
         check_room(state)?;
         let (series, volume) = ((self.repository_id, self.volume), state.living(self.volume)?);
         let given = self.snapshot.map(|id| usable(state, self.volume, id)).transpose()?;
@@ -59,13 +70,8 @@ impl BeginBackup {
                 id
             }
         };
-        Ok(begin(
-            state,
-            series,
-            &self.repository,
-            &volume_name,
-            Task::BackUp { name, snapshot, origin: None, is_final: false, withdrawal: None },
-        ))
+        let task = Task::BackUp { name, snapshot, origin: None, is_final, withdrawal };
+        Ok((begin(state, series, &self.repository, &volume_name, task), snapshot))
     }
 }
 

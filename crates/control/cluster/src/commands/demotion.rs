@@ -43,12 +43,7 @@ impl Demote {
         self.check(state)?;
         let Self { volume, repository_id, repository, .. } = self.clone();
         let backup = BeginBackup { repository_id, repository, volume, snapshot: None, name: String::new() };
-        let outcome = backup.apply(state)?;
-        let job = state.backups.last_job;
-        let task = state.backups.pending_mut(job).map(|job| &mut job.task);
-        let Some(Task::BackUp { snapshot, is_final, .. }) = task else { unreachable!("it was just begun") };
-        *is_final = true;
-        let snapshot = *snapshot;
+        let (outcome, snapshot) = backup.begin(state, true, None)?;
         state.change_volume(volume, |volume| {
             // B8: a steward takes it, in an epoch that shuts out all who could still write.
             volume.snapshot_mut(snapshot).expect("it was just begun").epoch = None;
@@ -106,11 +101,7 @@ impl WithdrawDemotion {
         let dismissed_notices = volume.dismissed_notices.clone();
         let backup =
             BeginBackup { repository_id, repository, volume: id, snapshot: None, name: String::new() };
-        let outcome = backup.apply(state)?;
-        let task = state.backups.pending_mut(state.backups.last_job).map(|job| &mut job.task);
-        let Some(Task::BackUp { withdrawal, .. }) = task else { unreachable!("it was just begun") };
-        *withdrawal = Some(Withdrawal { dismissed_notices });
-        Ok(outcome)
+        backup.begin(state, false, Some(Withdrawal { dismissed_notices })).map(|(outcome, _)| outcome)
     }
 }
 
