@@ -31,18 +31,24 @@ pub fn predates(backup: &Backup, snapshot: u64, created_unix_ms: u64) -> bool {
     backup.snapshot < snapshot && (created_unix_ms == 0 || backup.about.created_unix_ms <= created_unix_ms)
 }
 
-/// What the managers have chosen of a notice's name.
+/// The first half of the random part of a notice's name. See [`announce`].
 fn promotion(id: NoticeId) -> u64 {
     u64::from_le_bytes(*id.random.first_chunk().expect("it has 16 bytes"))
+}
+
+/// Its second half, which each attempt draws.
+fn attempt(random: [u8; 16]) -> u64 {
+    u64::from_le_bytes(*random.last_chunk().expect("it has 16 bytes"))
 }
 
 /// B8: whether a notice is that of another promotion than `own`, to this backup or a later one. Clients may have written
 /// to that volume since.
 pub fn is_rival(id: NoticeId, backup: JobId, own: u64) -> bool {
-    id.backup >= backup && promotion(id) != own
+    // Movers up to 0.4.0 do not mix in the attempt.
+    id.backup >= backup && ![own, own ^ attempt(id.random)].contains(&promotion(id))
 }
 
-/// A number that changes with every promotion, but not if an attempt repeats a notice. 0 if there is none.
+/// A number that changes with every promotion, but not if a forced one repeats its notice. 0 if there is none.
 pub fn summary(notices: impl IntoIterator<Item = NoticeId>) -> u64 {
     let promotions: BTreeSet<u64> = notices.into_iter().map(|id| promotion(id) ^ id.backup.number).collect();
     promotions.into_iter().reduce(u64::wrapping_add).map_or(0, |sum| sum.max(1))
@@ -59,32 +65,38 @@ pub(crate) async fn announce(
         task.backup.as_ref().and_then(|backup| Some((series_of(backup)?, id_of(backup.id.as_ref()?)?)));
     let (series, backup) =
         parsed.ok_or_else(|| Error::Refused("the mover does not understand its order".to_owned()))?;
-    random[..8].copy_from_slice(&task.notice.to_le_bytes());
+    // B8: each attempt at a planned promotion must change the summary, because the earlier ones may have been dismissed.
+    let number = if task.is_planned { task.notice ^ attempt(random) } else { task.notice };
+    random[..8].copy_from_slice(&number.to_le_bytes());
     let own = Series { cluster, volume: VolumeId(task.volume_id) }.to_string();
     let notice = Notice { series: own, volume: task.volume, created_unix_ms: task.created_unix_ms };
     let id = NoticeId { backup, random };
     // B8: only the second check counts. The first spares the other site a notice of what will not happen.
     if task.is_planned {
-        check_final(repository, series, id).await?;
+        check_final(repository, series, backup, task.notice).await?;
     }
     quoin_backup::announce(repository, series, id, &notice).await?;
-    if task.is_planned { check_final(repository, series, id).await } else { Ok(()) }
+    if task.is_planned { check_final(repository, series, backup, task.notice).await } else { Ok(()) }
 }
 
-/// Refuses unless nobody can have written since the backup that a notice names.
-async fn check_final(repository: &Repository, series: Series, own: NoticeId) -> Result<(), Error> {
+/// Refuses unless nobody can have written since a backup. `own` is the number of the standby that asks.
+async fn check_final(repository: &Repository, series: Series, backup: JobId, own: u64) -> Result<(), Error> {
     // A later backup ends the demotion even if it is damaged.
-    let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
-    if !latest(&backups).is_some_and(|last| last.id == own.backup && last.about.is_final) {
+    let backups = backups_in(repository, series).await?;
+    if !latest(&backups).is_some_and(|last| last.id == backup && last.about.is_final) {
         let text =
             "the final backup is no longer the last, so the volume at the other site may be in use again";
         return Err(Error::Refused(text.to_owned()));
     }
     let notices = notices_in(repository, series).await?;
-    if notices.into_iter().any(|id| is_rival(id, own.backup, promotion(own))) {
+    if notices.into_iter().any(|id| is_rival(id, backup, own)) {
         return Err(Error::Refused("another standby was promoted to the final backup".to_owned()));
     }
     Ok(())
+}
+
+async fn backups_in(repository: &Repository, series: Series) -> Result<Vec<Backup>, Error> {
+    Ok(repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default())
 }
 
 async fn notices_in(repository: &Repository, series: Series) -> Result<Vec<NoticeId>, Error> {
@@ -104,7 +116,7 @@ pub(crate) async fn withdraw(
     let outcome = back_up.await?;
     if let Outcome::Complete(_) = outcome {
         // After a rebuild with a wrong clock, the new backup may seem to have the older data.
-        let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
+        let backups = backups_in(repository, series).await?;
         if latest(&backups).is_none_or(|last| last.about.is_final) {
             return Err(Error::Refused(
                 "the volume stays demoted, because its newest backup is still final".to_owned(),
@@ -154,7 +166,7 @@ async fn notices_of(repository: &Repository, cluster: ClusterId) -> Result<v1::S
 }
 
 async fn newest_of(repository: &Repository, series: Series, poll_ms: u64) -> Result<v1::Sighting, Error> {
-    let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
+    let backups = backups_in(repository, series).await?;
     let recent = recent_in_groups(&backups, poll_ms);
     let group = recent.first().and_then(|backup| backup.about.group.clone()).map(|group| group.volumes);
     Ok(v1::Sighting {

@@ -22,6 +22,7 @@ mod health;
 mod hosts;
 mod nearby;
 mod needless;
+mod notices;
 mod outdated;
 mod pairs;
 mod pins;
@@ -127,6 +128,7 @@ duties! {
     stranded: stranded::StrandedClients, every Check;
     policies: policies::Policies, every Check;
     rounds: standbys::Rounds, every Check;
+    awaited_notices: notices::AwaitedNotices, every Check;
     backups: backups::BackupJobs, every Check;
     nearby: nearby::Nearby, every Check;
     hosts: hosts::Hosts, every Heartbeat;

@@ -93,13 +93,9 @@ impl Promote {
         Err(Refusal::Invalid(message, "check the list of volumes"))
     }
 
-    /// Checks whether the command would be refused in this state, and returns the notices that must be written first.
+    /// Checks all but the notices that must be written first, and returns those.
     pub fn check(&self, state: &State) -> Result<Vec<AnnounceTask>, Refusal> {
-        let is_written = |task: &AnnounceTask| {
-            state.backups.ended().any(|job| job.stage == JobStage::Done && task.is_task_of(job))
-        };
-        let notices = self.plan(state)?.into_iter().map(|(_, task)| task);
-        Ok(notices.filter(|task| task.is_planned && !is_written(task)).collect())
+        Ok(self.plan(state)?.into_iter().map(|(_, task)| task).filter(|task| task.is_planned).collect())
     }
 
     fn plan(&self, state: &State) -> Result<Vec<(Way, AnnounceTask)>, Refusal> {
@@ -113,7 +109,10 @@ impl Promote {
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         // B8
-        if let Some(missing) = self.check(state)?.pop() {
+        let is_written = |task: &AnnounceTask| {
+            state.backups.ended().any(|job| job.stage == JobStage::Done && task.is_task_of(job))
+        };
+        if let Some(missing) = self.check(state)?.into_iter().rfind(|task| !is_written(task)) {
             return Err(Refusal::StandbyChanged(missing.volume));
         }
         for (way, task) in self.plan(state)? {

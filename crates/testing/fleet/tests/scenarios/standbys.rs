@@ -81,7 +81,7 @@ pub(crate) fn demote(site: &mut Site) -> String {
     name
 }
 
-fn pass(site: &mut Site, time: Duration) {
+pub(crate) fn pass(site: &mut Site, time: Duration) {
     let end = site.fleet.managers.now() + time;
     site.until(&[0], false, |site| site.fleet.managers.now() > end);
 }

@@ -4,9 +4,9 @@ use crate::backup_policies::objects;
 use crate::lineage::*;
 use crate::movers::Site;
 use crate::restores::{call, pins, with_backup};
-use crate::standbys::{demote, promote, promoting, until_reached, with_standby};
+use crate::standbys::{demote, pass, promote, promoting, until_reached, with_standby};
 use crate::*;
-use quoin_backup::{JobId, Notice, NoticeId, Order};
+use quoin_backup::{JobId, Notice, NoticeId, Order, Outcome, Progress};
 use quoin_cluster::State;
 use quoin_cluster::backups::JobStage;
 
@@ -21,6 +21,27 @@ fn withdraw(site: &mut Site) -> u64 {
 
 fn is_open(site: &Site) -> bool {
     named(&site.fleet, "db").is_primary()
+}
+
+fn dismiss(site: &mut Site) {
+    let ids = site.operate(async |repository, series| {
+        quoin_backup::notices(repository).await.unwrap()[&series].clone()
+    });
+    call(site, v1::DismissNoticesRequest { volume: "db".into(), notices: quoin_mover::summary(ids) })
+        .unwrap();
+}
+
+/// A planned promotion was interrupted after its notice, which was then dismissed. Also returns the final backup's name.
+fn with_dismissed_attempt() -> (Site, String) {
+    let mut site = with_standby();
+    let name = demote(&mut site);
+    until_reached(&mut site, "copy", &name);
+    let request = promoting(&mut site, &["copy"], &name, false, false);
+    assert_eq!(call(&mut site, request).unwrap_err().code, "pin_pending");
+    pins(&mut site);
+    pass(&mut site, 60 * SECOND);
+    dismiss(&mut site);
+    (site, name)
 }
 
 #[test]
@@ -47,14 +68,43 @@ fn after_a_promotion_it_makes_no_backup_until_the_notice_is_dismissed() {
     assert!(site.finish(&[0], job).trouble.contains("a standby was promoted"));
     assert_eq!((is_open(&site), site.names()), (false, before));
 
-    let ids = site.operate(async |repository, series| {
-        quoin_backup::notices(repository).await.unwrap()[&series].clone()
-    });
-    call(&mut site, v1::DismissNoticesRequest { volume: "db".into(), notices: quoin_mover::summary(ids) })
-        .unwrap();
+    dismiss(&mut site);
     let job = withdraw(&mut site);
     site.finish(&[0], job);
     assert!(is_open(&site));
+}
+
+#[test]
+fn dismissing_an_interrupted_promotion_does_not_hide_its_repetition() {
+    let (mut site, name) = with_dismissed_attempt();
+    promote(&mut site, "copy", &name).unwrap();
+    let job = withdraw(&mut site);
+    assert!(site.finish(&[0], job).trouble.contains("a standby was promoted"));
+    assert!(!is_open(&site));
+}
+
+#[test]
+fn a_repeated_promotion_looks_for_a_withdrawal_again() {
+    let (mut site, name) = with_dismissed_attempt();
+    let job = withdraw(&mut site);
+    site.finish(&[0], job);
+    assert!(is_open(&site));
+    assert!(promote(&mut site, "copy", &name).is_err());
+}
+
+#[test]
+fn it_fails_if_its_backup_does_not_count_as_the_newest() {
+    let mut site = with_backup(1);
+    demote(&mut site);
+    let last = site.head().1.backups.pop().unwrap();
+    withdraw(&mut site);
+    site.until(&[0], true, |site| site.is_busy(0));
+    let order = site.fleet.call(site.movers[0].heartbeat()).unwrap().backup_orders.remove(0);
+    let work = quoin_mover::Work::of(order, [1; 16]).unwrap();
+    let result = site.operate(async |repository, _| {
+        work.run(repository, &Progress::default(), async |_, _| Ok(Outcome::Complete(Box::new(last)))).await
+    });
+    assert!(result.trouble.contains("its newest backup is still final"), "{result:?}");
 }
 
 #[test]

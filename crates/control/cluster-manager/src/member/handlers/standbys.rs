@@ -9,7 +9,7 @@ use super::snapshots::check_memory;
 use super::volumes::candidates;
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use quoin_api::v1;
-use quoin_cluster::backups::{Head, Task};
+use quoin_cluster::backups::{Head, JobStage, Task};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
     BeginBackupJob, BeginRound, CreateStandby, Demote, DismissNotices, GrowStandby, Promote, PromoteTarget,
@@ -149,11 +149,13 @@ fn until_round_is_checked<R>(
 }
 
 /// B8: has the notices of a planned promotion written, all at once; `None` if there are none left.
-fn until_announced<R>(notices: Vec<AnnounceTask>, cx: &Context<'_>) -> Result<Option<Step<R>>, Refused> {
+fn until_announced<R>(notices: Vec<AnnounceTask>, cx: &mut Context<'_>) -> Result<Option<Step<R>>, Refused> {
     check_awaited_job(cx)?;
-    let mut first = None;
+    let (backups, now) = (cx.state.backups(), cx.view().now());
+    let (awaited, mut first) = (&mut cx.duties.awaited_notices.0, None);
     for task in notices {
-        let Some(job) = cx.state.backups().pending().find(|job| task.is_task_of(job)) else {
+        let done = backups.ended().filter(|job| job.stage == JobStage::Done && awaited.contains_key(&job.id));
+        let Some(job) = done.chain(backups.pending()).find(|job| task.is_task_of(job)) else {
             let (backup, created_unix_ms) = (task.backup.clone(), cx.live.surroundings().unix_ms);
             let begin = BeginBackupJob {
                 repository_id: backup.repository_id,
@@ -164,7 +166,8 @@ fn until_announced<R>(notices: Vec<AnnounceTask>, cx: &Context<'_>) -> Result<Op
             };
             return Ok(Some(Step::ProposeAlso(begin.into())));
         };
-        first = first.or(Some(job));
+        awaited.insert(job.id, now);
+        first = first.or((job.stage != JobStage::Done).then_some(job));
     }
     first.map(|job| await_job(job, cx)).transpose()
 }
