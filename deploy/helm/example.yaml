@@ -4,6 +4,7 @@ kind: StatefulSet
 metadata:
   name: quoin-example
 spec:
+  serviceName: quoin-example
   selector:
     matchLabels: {app: quoin-example}
   template:

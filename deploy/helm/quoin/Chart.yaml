@@ -4,5 +4,5 @@ description: Replicated block storage, with disks that follow their pods
 type: application
 version: 0.5.0
 appVersion: "0.5.0"
-kubeVersion: ">=1.34.0-0"
+kubeVersion: ">=1.32.0-0"
 keywords: [storage, csi, block]

@@ -4,13 +4,19 @@
 # Tools that render the chart without asking the cluster (`helm template`, Argo CD) get the layout for three workers.
 
 image:
-  # The name under which `cargo xtask image` builds it. Load it on every node, or push it and name your registry here.
+  # `cargo xtask image` builds localhost/quoin. Load that on every node, or push it and name your registry here.
   repository: localhost/quoin
   # Empty: the chart's appVersion.
   tag: ""
+  # sha256:..., which is used instead of the tag. The one that a packed chart comes with applies only without a tag.
+  digest: ""
+  # Keeps all pods, including the shares', on nodes with one of these: amd64, arm64. Empty: any node.
+  architectures: []
   pullPolicy: IfNotPresent
   # Names of Secrets in the release's namespace.
   pullSecrets: []
+# Do not set this. It lists a packed chart's own digests with its version, so that a later chart does not reuse them.
+releaseDigests: {}
 
 # What `quoin status` and the console call this cluster. Empty: a name made from its id.
 # Once it has a name, only `quoin cluster rename` changes that.
@@ -165,6 +171,8 @@ shareImage:
   repository: ""
   # Empty: the tag that `cargo xtask image` gives it, which changes only with this image.
   tag: ""
+  # Like image.digest. A new one restarts the servers.
+  digest: ""
 
 # See docs/volumes/encryption.md.
 encryption:
@@ -258,6 +266,10 @@ sidecars:
     csi-resizer: v2.2.1
     csi-snapshot-metadata: v1.1.0
     csi-snapshotter: v8.6.0
+  # On Kubernetes 1.32 and 1.33, these replace the tags above.
+  olderTags:
+    csi-provisioner: v5.3.0
+    csi-resizer: v1.14.0
   resources:
     requests: {cpu: 20m, memory: 32Mi}
 

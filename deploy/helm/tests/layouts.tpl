@@ -5,6 +5,7 @@ of copies unless that is a majority.
 {{- define "nodes" }}
 worker: {}
 ssd: {labels: {ssd: "true"}}
+pi: {labels: {kubernetes.io/arch: arm64}}
 windows: {labels: {kubernetes.io/os: windows}}
 plane: {taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]}
 gpu: {taints: [{key: gpu, value: big, effect: NoSchedule}]}
@@ -21,6 +22,9 @@ away: {taints: [{key: node.kubernetes.io/not-ready, effect: NoExecute}]}
 - {nodes: [worker, ssd, ssd, ssd], values: {storage: {nodeSelector: {ssd: "true"}}}, layout: 3 3 3 false}
 - {nodes: [ssd, ssd, ssd, gpu], values: {storage: {tolerations: [{key: gpu, value: big}]}}, layout: 3 4 3 false}
 - {nodes: [ssd, ssd, ssd, gpu], values: {storage: {tolerations: [{key: gpu, value: small}]}}, layout: 3 3 3 false}
+- {nodes: [worker, worker, pi, pi], layout: 3 4 3 false}
+- {nodes: [worker, worker, pi, pi], values: {image: {architectures: [amd64, arm64]}}, layout: 3 4 3 false}
+- {nodes: [worker, worker, pi, pi], values: {image: {architectures: [amd64]}}, layout: 1 2 2 true}
 - nodes: [worker]
   kept: {managers: "3", storageNodes: "5", copies: "3", useControlPlane: "false"}
   layout: 3 5 3 false
@@ -41,7 +45,7 @@ away: {taints: [{key: node.kubernetes.io/not-ready, effect: NoExecute}]}
   {{- $nodes := list }}
   {{- range $case.nodes }}
     {{- $node := get (include "nodes" $ | fromYaml) . }}
-    {{- $labels := merge ($node.labels | default dict) (dict "kubernetes.io/os" "linux") }}
+    {{- $labels := merge ($node.labels | default dict) (dict "kubernetes.io/os" "linux" "kubernetes.io/arch" "amd64") }}
     {{- $nodes = append $nodes (dict "metadata" (dict "labels" $labels) "spec" (pick $node "taints")) }}
   {{- end }}
   {{- $values := mergeOverwrite (deepCopy $.Values) ($case.values | default dict) }}

@@ -1,5 +1,7 @@
 # Turns on everything that is off by default, with text that YAML or kubelet could mistake for something else.
-image: {repository: "registry.example.net:5000/team/quoin", tag: "1.10", pullPolicy: Always, pullSecrets: ["123"]}
+image:
+  {repository: "registry.example.net:5000/team/quoin", tag: "1.10", architectures: [amd64, arm64], pullPolicy: Always,
+   pullSecrets: ["123"]}
 dataDir: "/mnt/it's #1 $(DISK)/"
 kubeletDir: '/var/lib/"k0s" {$(X)}/kubelet/'
 useControlPlane: true

@@ -3,11 +3,15 @@
 mod backups;
 mod commands;
 mod identity;
+mod images;
 mod manual;
 mod monitoring;
+mod pack;
 mod pods;
 pub(crate) mod shares;
 mod values;
+
+pub(crate) use pack::pack;
 
 use crate::package::{self, Build};
 use crate::released::{self, Release};
@@ -19,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The versions of Kubernetes that the chart supports.
-const VERSIONS: [&str; 4] = ["1.34.0", "1.35.0", "1.36.0", "1.37.0"];
+const VERSIONS: [&str; 6] = ["1.32.0", "1.33.0", "1.34.0", "1.35.0", "1.36.0", "1.37.0"];
 /// The chart renders some objects only if the cluster has these.
 const OPTIONAL_APIS: &str =
     "--api-versions=snapshot.storage.k8s.io/v1,groupsnapshot.storage.k8s.io/v1,monitoring.coreos.com/v1";
@@ -38,7 +42,7 @@ pub(crate) fn check(program: &Path) -> Result<(), String> {
     let scratch = workspace::target().join("chart");
     workspace::empty_dir(&scratch)?;
     let mut results = vec![values::check(&scratch), identity::check_rendering(), monitoring::check(&scratch)];
-    results.push(shares::check_values());
+    results.extend([shares::check_values(), images::check_packed(&scratch), images::check_sidecars()]);
     for file in values_files()? {
         results.push(check_values_file(&file, program, &scratch).map_err(at(&file)));
     }
@@ -74,10 +78,13 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     workspace::run(lint.args(["--strict", "--quiet", "--values"]).arg(file))?;
     let example = workspace::read(&chart().with_file_name("example.yaml"))?;
     let mut validate = tools::chart::validator();
-    for version in VERSIONS {
+    let has_everything = file.ends_with("values-everything.yaml");
+    let [oldest, .., newest] = VERSIONS;
+    let versions: &[&str] = if has_everything { &VERSIONS } else { &[oldest, newest] };
+    for &version in versions {
         let mut template = helm("template", version);
         // The oldest version stands for a cluster without these APIs.
-        template.args((version != VERSIONS[0]).then_some(OPTIONAL_APIS)).arg("--values").arg(file);
+        template.args((version != oldest).then_some(OPTIONAL_APIS)).arg("--values").arg(file);
         let rendered = scratch.join(format!("{version}.yaml"));
         workspace::write(&rendered, format!("{}---\n{example}", workspace::output(&mut template)?))?;
         validate.arg(rendered);
@@ -101,21 +108,26 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     if file.ends_with("values-backups.yaml") {
         backups::check_text(program, &config)?;
     }
-    if file.ends_with("values-everything.yaml") {
+    if has_everything {
+        images::check_architectures(&objects)?;
         manual::check(&objects)?;
     }
     if file.ends_with("values.yaml") {
         pods::check_defaults(&objects)?;
     }
     let name = file.file_name().unwrap_or_default().display();
-    println!("{name}: {} objects fit {}; {accepted} command lines", objects.len(), VERSIONS.join(", "));
+    println!("{name}: {} objects fit {}; {accepted} command lines", objects.len(), versions.join(", "));
     ensure(accepted > 0, "no container runs Quoin")
 }
 
 /// A Helm command for the chart and a version of Kubernetes.
 fn helm(command: &str, version: &str) -> Command {
+    helm_for(&chart(), command, version)
+}
+
+fn helm_for(chart: &Path, command: &str, version: &str) -> Command {
     let mut helm = conda::HELM.command();
-    helm.arg(command).arg(chart()).args(["--namespace=quoin-system", "--kube-version", version]);
+    helm.arg(command).arg(chart).args(["--namespace=quoin-system", "--kube-version", version]);
     helm
 }
 

@@ -26,9 +26,12 @@ CUSTOM = {
 # The schemas also have fields whose feature gates are off. The API server drops those, and Argo CD then reports the
 # object as out of sync. So a field whose description mentions a gate is listed with the first version that keeps it.
 KEPT_SINCE = {
+    "CSIDriverSpec.attachRequired": (1, 14),
     "CSIDriverSpec.nodeAllocatableUpdatePeriodSeconds": (1, 35),
+    "PodDisruptionBudgetSpec.unhealthyPodEvictionPolicy": (1, 27),
     "Toleration.operator": (1, 6),  # Only the operators Lt and Gt have a gate.
     "TopologySpreadConstraint.matchLabelKeys": (1, 27),
+    "TopologySpreadConstraint.nodeTaintsPolicy": (1, 26),
 }
 GATE = re.compile(r"feature.?(gate|flag)|\balpha\b", re.IGNORECASE)
 

@@ -5,7 +5,9 @@ use crate::tools::conda;
 use crate::workspace;
 use std::path::{Path, PathBuf};
 
-const MISTAKES: [&str; 29] = [
+const MISTAKES: [&str; 31] = [
+    "image.digest=0123abcd",
+    "image.architectures={aarch64}",
     "kubeletdir=/var/lib/k0s/kubelet",
     "dataDir=var/lib/quoin",
     "dataDir=/",

@@ -24,10 +24,10 @@
 {{/* The layout for these `values`, `nodes`, and what was `kept` of an earlier install. */}}
 {{- define "quoin.decide" -}}
 {{- $v := .values -}}
-{{- $workers := include "quoin.machines" (list .nodes $v.storage "false") | int -}}
+{{- $workers := include "quoin.machines" (list .nodes $v.storage "false" $v.image) | int -}}
 {{- $plane := include "quoin.choose" (list $v.useControlPlane (get .kept "useControlPlane") (lt $workers 3)) -}}
-{{- $forManagers := include "quoin.machines" (list .nodes $v.manager $plane) | int | default 3 -}}
-{{- $forStorage := include "quoin.machines" (list .nodes $v.storage $plane) | int | default 3 -}}
+{{- $forManagers := include "quoin.machines" (list .nodes $v.manager $plane $v.image) | int | default 3 -}}
+{{- $forStorage := include "quoin.machines" (list .nodes $v.storage $plane $v.image) | int | default 3 -}}
 {{- $voters := ternary 1 3 (lt $forManagers 3) -}}
 {{- $managers := include "quoin.choose" (list $v.manager.replicas (get .kept "managers") $voters) -}}
 {{- $storage := include "quoin.choose" (list $v.storage.replicas (get .kept "storageNodes") $forStorage) -}}
@@ -40,21 +40,22 @@
 {{- end -}}
 
 {{/*
-How many of the nodes can run a role. Takes the nodes, the role's values, and whether the control plane counts.
+How many of the nodes can run a role. Takes the nodes, the role's values, whether the control plane counts, and `image`.
 Taints that Kubernetes or the network plugin set for a while, such as not-ready, do not exclude a node.
 */}}
 {{- define "quoin.machines" -}}
 {{- $nodes := index . 0 -}}
 {{- $role := index . 1 -}}
+{{- $architectures := (last .).architectures -}}
 {{- $ignored := `^node\.((cloudprovider\.)?kubernetes|cilium)\.io/` -}}
 {{- if eq (index . 2) "true" -}}
   {{- $ignored = print $ignored `|^node-role\.kubernetes\.io/(control-plane|master)$` -}}
 {{- end -}}
 {{- $count := ternary 3 0 (empty $nodes) -}}
 {{- range $node := $nodes -}}
-  {{- $fits := true -}}
+  {{- $labels := $node.metadata.labels | default dict -}}
+  {{- $fits := or (empty $architectures) (has (get $labels "kubernetes.io/arch") $architectures) -}}
   {{- range $key, $value := merge (dict "kubernetes.io/os" "linux") ($role.nodeSelector | default dict) -}}
-    {{- $labels := $node.metadata.labels | default dict -}}
     {{- $fits = and $fits (hasKey $labels $key) (eq (get $labels $key) $value) -}}
   {{- end -}}
   {{- range $taint := ($node.spec).taints -}}

@@ -44,8 +44,28 @@ labels:
 {{ ternary "[::]" "0.0.0.0" .Values.ipv6 }}
 {{- end -}}
 
+{{/*
+What follows an image's repository. Takes the root, the image's values, and its tag. A digest that came with a packed
+chart gives way to a user's tag, and to a later chart, to which `helm upgrade --reuse-values` hands the old defaults.
+*/}}
+{{- define "quoin.tagOrDigest" -}}
+{{- $ := first . -}}
+{{- $image := index . 1 | default dict -}}
+{{- $release := get ($.Values.releaseDigests | default dict) ($image.digest | default "") -}}
+{{- $givesWay := and $release (or $image.tag (ne $release $.Chart.AppVersion)) -}}
+{{ if and $image.digest (not $givesWay) }}@{{ $image.digest }}{{ else }}:{{ last . }}{{ end }}
+{{- end -}}
+
 {{- define "quoin.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ .Values.image.repository }}
+{{- include "quoin.tagOrDigest" (list . .Values.image (.Values.image.tag | default .Chart.AppVersion)) }}
+{{- end -}}
+
+{{/* Not empty if Kubernetes is too old for VolumeAttributesClasses, and for the sidecars that are made for them. */}}
+{{- define "quoin.olderKubernetes" -}}
+{{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version -}}
+true
+{{- end -}}
 {{- end -}}
 
 {{/* The roles whose data is below dataDir, with their directories, as JSON. */}}

@@ -1,6 +1,11 @@
 {{/* What every pod has. Takes the root and the component's values. */}}
 {{- define "quoin.pod" -}}
 {{- $ := first . -}}
+{{- $selected := get ((last .).nodeSelector | default dict) "kubernetes.io/arch" -}}
+{{- $architectures := $.Values.image.architectures -}}
+{{- if and $selected $architectures (not (has $selected $architectures)) -}}
+  {{- fail (printf "a nodeSelector asks for %s, but image.architectures has only %s" $selected (join ", " $architectures)) -}}
+{{- end -}}
 priorityClassName: {{ quote (last .).priorityClassName }}
 nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") ((last .).nodeSelector | default dict) | toJson }}
 {{- /* Variables for Services would begin with QUOIN_, like settings. */}}
@@ -14,6 +19,21 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* Keeps a pod on nodes that can run the images. Takes the root, and any other requirements. May be empty. */}}
+{{- define "quoin.affinity" -}}
+{{- $all := rest . -}}
+{{- with (first .).Values.image.architectures -}}
+  {{- $all = append $all (dict "key" "kubernetes.io/arch" "operator" "In" "values" .) -}}
+{{- end -}}
+{{- with $all -}}
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms:
+        - matchExpressions: {{ toJson . }}
+{{- end -}}
 {{- end -}}
 
 {{- define "quoin.network" -}}
@@ -59,11 +79,7 @@ through the program's file. OpenShift allows it only with the SCC that the Daemo
 {{ include "quoin.pod" (list . .Values.node) }}
 {{- /* No taint may remove the pods that serve a machine's disks, and that clean up after a failover. */}}
 tolerations: [{operator: Exists}]
-affinity:
-  nodeAffinity:
-    requiredDuringSchedulingIgnoredDuringExecution:
-      nodeSelectorTerms:
-        - matchExpressions: [{key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}]
+{{ include "quoin.affinity" (list . (dict "key" "eks.amazonaws.com/compute-type" "operator" "NotIn" "values" (list "fargate"))) }}
 securityContext:
   runAsUser: 0
   runAsGroup: 0
@@ -123,8 +139,9 @@ lifecycle:
 {{/* Takes the root and the sidecar's name. More arguments may follow. */}}
 {{- define "quoin.sidecar" -}}
 {{- $sidecars := (first .).Values.sidecars -}}
+{{- $older := and (include "quoin.olderKubernetes" (first .)) (get ($sidecars.olderTags | default dict) (last .)) -}}
 - name: {{ last . }}
-  image: {{ printf "%s/%s:%s" $sidecars.registry (last .) (get $sidecars.tags (last .)) | quote }}
+  image: {{ printf "%s/%s:%s" $sidecars.registry (last .) ($older | default (get $sidecars.tags (last .))) | quote }}
   terminationMessagePolicy: FallbackToLogsOnError
   resources: {{ $sidecars.resources | default dict | toJson }}
   {{- include "quoin.confined" . | nindent 2 }}

@@ -26,6 +26,7 @@ spec:
       serviceAccountName: quoin-console
       automountServiceAccountToken: false
       {{- include "quoin.pod" (list . (merge (dict) $console (dict "priorityClassName" ""))) | nindent 6 }}
+      {{- include "quoin.affinity" (list .) | nindent 6 }}
       {{- include "quoin.tolerations" (list . $console) | nindent 6 }}
       {{- include "quoin.restricted" . | nindent 6 }}
       containers:

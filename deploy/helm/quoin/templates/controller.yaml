@@ -22,6 +22,7 @@ spec:
     spec:
       serviceAccountName: quoin-controller
       {{- include "quoin.pod" (list . .Values.controller) | nindent 6 }}
+      {{- include "quoin.affinity" (list .) | nindent 6 }}
       {{- include "quoin.tolerations" (list . .Values.controller) | nindent 6 }}
       {{- include "quoin.restricted" . | nindent 6 }}
       # A failover needs a controller that survives. Unlike anti-affinity, this also fits a single machine.

@@ -26,6 +26,7 @@ spec:
           automountServiceAccountToken: false
           {{- /* It needs a gateway on its machine, whose socket belongs to root. */}}
           {{- include "quoin.pod" (list $ (dict "nodeSelector" $.Values.node.nodeSelector "priorityClassName" "")) | nindent 10 }}
+          {{- include "quoin.affinity" (list $) | nindent 10 }}
           {{- include "quoin.network" $ | nindent 10 }}
           securityContext:
             runAsUser: 0

@@ -10,7 +10,7 @@ spec:
   seLinuxMount: true
   storageCapacity: true
   volumeLifecycleModes: [Persistent]
-  {{- /* Kubernetes 1.34 drops this field by default, and Argo CD would then report the object as out of sync. */}}
+  {{- /* Before 1.35, Kubernetes drops this field, and Argo CD would then report the object as out of sync. */}}
   {{- if semverCompare ">=1.35.0-0" .Capabilities.KubeVersion.Version }}
   nodeAllocatableUpdatePeriodSeconds: 60
   {{- end }}

@@ -26,7 +26,7 @@ spec:
       {{- include "quoin.tolerations" (list . .Values.manager) | nindent 6 }}
       {{- include "quoin.network" . | nindent 6 }}
       {{- include "quoin.restricted" . | nindent 6 }}
-      affinity:
+      {{- include "quoin.affinity" (list .) | default "affinity:" | nindent 6 }}
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname

@@ -46,6 +46,7 @@ spec:
       serviceAccountName: quoin-mover
       automountServiceAccountToken: false
       {{- include "quoin.pod" (list . $backup) | nindent 6 }}
+      {{- include "quoin.affinity" (list .) | nindent 6 }}
       {{- include "quoin.tolerations" (list . $backup) | nindent 6 }}
       {{- /* The NetworkPolicy would not admit the other roles from the machines' network to a mover outside of it. */}}
       {{- include "quoin.network" . | nindent 6 }}

@@ -68,6 +68,7 @@ spec:
       automountServiceAccountToken: false
       {{- $priority := dig "priorityClassName" "system-cluster-critical" $share }}
       {{- include "quoin.pod" (list $ (dict "priorityClassName" $priority "nodeSelector" $share.nodeSelector)) | nindent 6 }}
+      {{- include "quoin.affinity" (list $) | nindent 6 }}
       {{- include "quoin.tolerations" (list $ $share) | nindent 6 }}
       securityContext:
         runAsUser: 0

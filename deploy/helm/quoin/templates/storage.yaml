@@ -25,7 +25,7 @@ spec:
       {{- include "quoin.tolerations" (list . .Values.storage) | nindent 6 }}
       {{- include "quoin.network" . | nindent 6 }}
       {{- include "quoin.restricted" . | nindent 6 }}
-      affinity:
+      {{- include "quoin.affinity" (list .) | default "affinity:" | nindent 6 }}
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
