@@ -15,8 +15,8 @@ use std::str::FromStr;
 /// How much of a device's beginning and end must be zero for it to count as empty. Everything that `blkid` can
 /// recognize has something there.
 const LOOKED_AT_BYTES: u64 = 4 << 20;
-/// Below this, ext4 has a journal only with the smaller blocks that `mkfs` chooses by itself.
-const JOURNALED_BYTES_MIN: u64 = 8 << 20;
+/// Below this, `mkfs.ext4` chooses blocks of 1 KiB, which leave more room and mount everywhere.
+const SMALL_BYTES: u64 = 512 << 20;
 
 /// A filesystem that can be created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +33,7 @@ impl Kind {
     pub(crate) fn format(self, device: &Path, force: bool) -> Command {
         let bytes = File::open(device).and_then(|mut file| io::Seek::seek(&mut file, io::SeekFrom::End(0)));
         let (program, forced, arguments): (_, _, &[&str]) = match self {
-            Kind::Ext4 if bytes.is_ok_and(|bytes| bytes < JOURNALED_BYTES_MIN) => {
+            Kind::Ext4 if bytes.is_ok_and(|bytes| bytes < SMALL_BYTES) => {
                 ("mkfs.ext4", "-F", &["-q", "-E", "nodiscard"])
             }
             Kind::Ext4 => ("mkfs.ext4", "-F", &["-q", "-b", "4096", "-E", "nodiscard"]),
@@ -240,9 +240,6 @@ mod tests {
         file.as_file().write_all_at(b"\0", (64 << 20) - 1).unwrap();
         let made = Kind::Ext4.format(file.path(), false).output().unwrap();
         assert!(made.status.success(), "{made:?}");
-        let mut log_block_size = [0];
-        file.as_file().read_exact_at(&mut log_block_size, 1024 + 24).unwrap();
-        assert_eq!(1024 << log_block_size[0], 4096);
         assert_eq!(look(file.path()).unwrap(), Content::Filesystem("ext4".into()));
         assert!(look(Path::new("/nonexistent")).is_err());
     }
