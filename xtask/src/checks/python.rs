@@ -1,4 +1,5 @@
-//! Checks the format and the lints of all Python files, and the types of the decoder of backups and the example client.
+//! Checks the format and the lints of all Python files, and the types of the decoder of backups, the example client and
+//! the site.
 
 use crate::tools::{backups, grpc, python};
 use crate::workspace;
@@ -15,5 +16,11 @@ pub(crate) fn run() -> Result<(), String> {
     workspace::run(python::tool("ruff").args(["check", RULES]).args(RUFF).args(DIRS))?;
     let mut mypy = python::tool("mypy");
     mypy.env("MYPYPATH", grpc::generate()?);
-    workspace::run(mypy.args(["--config-file=.config/mypy.ini", "deploy/api", "tests/decoder"]))
+    workspace::run(mypy.args([
+        "--config-file=.config/mypy.ini",
+        "--explicit-package-bases",
+        "deploy/api",
+        "tests/decoder",
+        "xtask/src/site",
+    ]))
 }

@@ -3,8 +3,12 @@
 import re
 import sys
 from pathlib import Path
+from typing import Any
 
-from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorSet
+from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorSet, SourceCodeInfo
+from google.protobuf.message import Message
+
+Locations = dict[tuple[int, ...], SourceCodeInfo.Location]
 
 TITLE = "gRPC methods and messages"
 PACKAGE = ".quoin.v1"
@@ -35,13 +39,13 @@ def prose(comment: str) -> str:
 
 class Api:
     def __init__(self, descriptors: Path) -> None:
-        self.declarations = {}
+        self.declarations: dict[str, Any] = {}
         self.comments: dict[str, str] = {}
         self.reached: list[str] = []
         for file in FileDescriptorSet.FromString(descriptors.read_bytes()).file:
             self.collect(file, PACKAGE, (), {tuple(at.path): at for at in file.source_code_info.location})
 
-    def collect(self, parent, scope: str, path: tuple[int, ...], locations) -> None:
+    def collect(self, parent: Message, scope: str, path: tuple[int, ...], locations: Locations) -> None:
         for field, children in parent.ListFields():
             for index, child in enumerate(children if field.name in CHILDREN else []):
                 name = f"{scope}.{child.name}"
@@ -70,7 +74,7 @@ class Api:
         service = f"{PACKAGE}.Cluster"
         blocks = []
         for method in self.declarations[service].method:
-            roles = ROLES.get(audiences.get(method.name))
+            roles = ROLES.get(audiences.get(method.name, ""))
             if not roles:
                 sys.exit(f"{__file__}: AUDIENCES and ROLES do not say who may call {method.name}")
             types = f"{self.link(method.input_type)} → {self.link(method.output_type)}"
