@@ -21,6 +21,6 @@ ENTRYPOINT ["/usr/bin/serve-share"]
 
 FROM scratch
 COPY --from=build /src/target/image/files/ /
-ENV PATH=/usr/bin
+ENV PATH=/usr/local/sbin:/usr/bin
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/quoin"]

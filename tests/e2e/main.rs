@@ -62,6 +62,7 @@ mod questions;
 mod real_image;
 mod rebuild;
 mod recoveries;
+mod release;
 mod released;
 mod repair;
 mod restart;

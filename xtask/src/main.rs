@@ -1,5 +1,6 @@
 //! `cargo xtask …`: the project's own tools.
 
+mod architecture;
 mod bench;
 mod chart;
 mod checks;
@@ -9,6 +10,7 @@ mod image;
 mod lint;
 mod mutants;
 mod package;
+mod release;
 mod released;
 mod sim;
 mod site;
@@ -17,6 +19,7 @@ mod threads;
 mod tools;
 mod workspace;
 
+use architecture::Architecture;
 use checks::{Group, Selection, report};
 use clap::{Args, Parser, Subcommand};
 use package::Build;
@@ -63,10 +66,12 @@ enum Task {
     Site,
     /// Install the programs that the checks need, or say what is missing
     Tools,
-    /// Build a Debian package and a tarball in target/package
+    /// Build a Debian package, an RPM and a tarball in target/package
     Package(BuildOptions),
     /// Build the container images as OCI archives in target/image
     Image(BuildOptions),
+    /// Build the packages, the images and the chart of a release in target/dist
+    Release(release::Options),
     /// Check the Helm chart, its alerts and its dashboard
     Chart,
     /// Build the released versions in target/released, for the upgrade tests
@@ -135,11 +140,18 @@ struct BuildOptions {
     /// Use the program as the tests build it, with assertions
     #[arg(long)]
     debug: bool,
+    /// The architecture [default: this machine's]
+    #[arg(long, conflicts_with = "debug")]
+    arch: Option<Architecture>,
 }
 
 impl BuildOptions {
-    fn build(&self) -> Build {
-        if self.debug { Build::Debug } else { Build::Release }
+    fn build(&self) -> Result<Build, String> {
+        Ok(if self.debug {
+            Build::Debug
+        } else {
+            Build::Release(self.arch.map_or_else(Architecture::native, Ok)?)
+        })
     }
 }
 
@@ -174,8 +186,9 @@ fn main() -> ExitCode {
         Task::Workflows => report("workflows", checks::workflows::run),
         Task::Site => report("site", site::run),
         Task::Tools => report("tools", tools::all),
-        Task::Package(options) => report("packages", || package::run(options.build())),
-        Task::Image(options) => report("image", || image::run(options.build())),
+        Task::Package(options) => report("packages", || package::run(options.build()?)),
+        Task::Image(options) => report("image", || image::run(options.build()?)),
+        Task::Release(options) => report("release", || release::run(&options)),
         Task::Chart => report("chart", chart::run),
         Task::Released { version } => {
             let releases = version.as_ref().map_or(&released::ALL[..], std::slice::from_ref);
@@ -219,6 +232,9 @@ mod tests {
             "test --group nothing",
             "bench nothing",
             "soak --seed 1",
+            "package --arch riscv64",
+            "package --arch arm64 --debug",
+            "release",
         ] {
             assert!(parse(line).is_err(), "{line}");
         }

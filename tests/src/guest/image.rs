@@ -47,7 +47,7 @@ ip link set lo up; ip addr add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip ro
 
 /// Runs the script. Its error output goes to the console, because logs and progress lines would break into the lines
 /// that the test waits for.
-const MAIN: &str = r#"
+pub(super) const MAIN: &str = r#"
 exec </dev/ttyS1 >/dev/ttyS1 2>&1
 stty raw -echo
 echo "GUEST begins"
@@ -189,7 +189,7 @@ pub(super) fn read(path: &Path) -> Vec<u8> {
 }
 
 /// Adds a module to `order` after its dependencies, each only once. A module that is built into the kernel has no file.
-fn modules(root: &Path, name: &str, order: &mut Vec<(String, Vec<u8>)>) {
+pub(super) fn modules(root: &Path, name: &str, order: &mut Vec<(String, Vec<u8>)>) {
     let Some(path) = module(root, name) else { return };
     let content = if path.extension().is_some_and(|end| end == "xz") {
         let dir = tempfile::tempdir().expect("a directory");

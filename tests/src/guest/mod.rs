@@ -5,6 +5,7 @@
 //! machine's 127.0.0.1 as [`HOST`], and runs one script. The script and the test exchange lines over a serial port.
 
 mod archive;
+mod arm64;
 mod debian;
 mod image;
 mod initiator;
@@ -131,11 +132,15 @@ impl Guest {
             Client::Virtio(addresses) => migration::add_devices(&mut command, addresses),
             Client::Quoin | Client::Iscsi => {}
         }
+        Self::launch(&mut command, forwarded, dir)
+    }
+
+    #[track_caller]
+    fn launch(command: &mut Command, forwarded: SocketAddr, dir: TempDir) -> Self {
         let errors = File::create(dir.path().join("qemu.log")).expect("a log");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
-        let mut child = command
-            .spawn()
-            .unwrap_or_else(|error| panic!("qemu-system-x86_64: {error}; `cargo xtask tools` installs it"));
+        let mut child =
+            command.spawn().unwrap_or_else(|error| panic!("QEMU: {error}; `cargo xtask tools` installs it"));
         let stdin = child.stdin.take().expect("it is piped");
         let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
         let (sender, lines) = channel();

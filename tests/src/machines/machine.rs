@@ -254,8 +254,11 @@ impl Machine {
     pub(super) fn install(&self, package: &Path) {
         self.boot();
         self.write("/etc/hosts", &network::hosts());
-        self.upload(package, "quoin.deb");
-        self.sh("dpkg --install quoin.deb; rm quoin.deb").ok();
+        self.upload(package, "package");
+        // Debian's rpm knows none of the packages that are installed.
+        let is_rpm = package.extension().is_some_and(|end| end == "rpm");
+        self.sh(&format!("{} --install package; rm package", if is_rpm { "rpm --nodeps" } else { "dpkg" }))
+            .ok();
         if let Some(binary) = std::env::var_os("QUOIN_BINARY") {
             self.upload(Path::new(&binary), "/usr/bin/quoin");
         }

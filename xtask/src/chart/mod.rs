@@ -13,7 +13,7 @@ mod values;
 
 pub(crate) use pack::pack;
 
-use crate::package::{self, Build};
+use crate::package::{Build, Program};
 use crate::released::{self, Release};
 use crate::tools::{self, conda};
 use crate::workspace::{self, at};
@@ -34,7 +34,7 @@ pub(crate) fn run() -> Result<(), String> {
     if let Some(program) = std::env::var_os("QUOIN_BINARY") {
         return check(Path::new(&program));
     }
-    check(&package::program(Build::Debug)?)
+    check(&Program::build(Build::Debug)?.file)
 }
 
 /// Checks the chart, and its command lines with this program. `Err` lists what is wrong.

@@ -2,6 +2,7 @@
 
 use super::pods::containers;
 use super::{VERSIONS, cases, ensure, helm, items, text};
+use crate::architecture::Architecture;
 use crate::workspace::{self, at};
 use crate::{image, tools};
 use serde_json::{Value, json};
@@ -103,7 +104,7 @@ pub(crate) fn pack_for_tests() -> Result<(), String> {
     let dir = workspace::target().join("quoin-share");
     workspace::empty_dir(&dir)?;
     let packages = dir.join("packages");
-    image::nfs::write(&dir.join("files"), &packages)?;
+    image::nfs::write(&dir.join("files"), Architecture::native()?, &packages)?;
     fs::remove_dir_all(&packages).map_err(at(&packages))?;
     let rendered = dir.join(format!("{}.yaml", VERSIONS[0]));
     workspace::write(&rendered, workspace::output(&mut template())?)?;

@@ -42,6 +42,8 @@ pub(crate) enum Group {
     Pacemaker,
     /// Storage nodes on ext4 and XFS that are full, or whose device fails
     Filesystems,
+    /// A whole release: its RPM and images, arm64 in emulators, and a build on Debian 13
+    Release,
 }
 
 impl Group {
@@ -66,6 +68,7 @@ impl Group {
             Self::Postgres => Some("postgres::"),
             Self::Pacemaker => Some("pacemaker::"),
             Self::Filesystems => Some("filesystems::"),
+            Self::Release => Some("release::"),
         }
     }
 }

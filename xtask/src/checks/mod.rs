@@ -14,11 +14,13 @@ pub(crate) mod workflows;
 pub(crate) use groups::{Group, Selection};
 
 use crate::package::{self, Build};
+use crate::release::trial;
 use crate::threads::join;
 use crate::tools::{self, conda};
 use crate::workspace::{self, PROFILE};
 use crate::{chart, lint, mutants, released, sim, site};
 use clap::ValueEnum;
+use std::process::Command;
 use std::thread;
 use steps::{Outcome, check, step, summarize};
 
@@ -70,6 +72,7 @@ fn obstacle(group: Group) -> Option<&'static str> {
             Some("needs git's history (`git fetch --unshallow`)")
         }
         Group::Lifecycle => tools::machines::obstacle_to_emulating().or_else(tools::machines::obstacle),
+        Group::Release => trial::obstacle(),
         _ if group.needs_debian_guest() => tools::machines::obstacle_to_building(),
         _ => None,
     }
@@ -145,16 +148,36 @@ fn groups_and_clusters(selection: &Selection) -> Outcome {
         outcome = outcome.and(check("server for shares", chart::shares::pack_for_tests));
         outcome = outcome.and(check("kernel for shares", tools::guest::fetch_for_shares));
     }
-    if [Group::Machines, Group::Lifecycle, Group::Pacemaker].into_iter().any(|group| selection.has(group)) {
+    if [Group::Machines, Group::Lifecycle, Group::Pacemaker, Group::Release]
+        .into_iter()
+        .any(|group| selection.has(group))
+    {
         outcome = outcome.and(check("system for containers", tools::machines::provide));
     }
     if selection.groups.iter().any(|group| group.needs_debian_guest()) {
         outcome = outcome.and(check("system for guests", tools::machines::provide_for_guests));
     }
+    if selection.has(Group::Release) {
+        outcome = outcome.and(release());
+    }
     let Some(mut filter) = selection.end_to_end() else { return outcome };
     outcome = outcome.and(emulated_machines(selection, &mut filter));
     let packages = check("packages", || package::run(Build::Debug));
     outcome.and(packages.and_then(|| step("end-to-end tests", || tests(&filter))))
+}
+
+/// The steps of the group `release` before its own end-to-end tests.
+fn release() -> Outcome {
+    check("build of a release", trial::build).and_then(|| {
+        let on_arm64 = || {
+            nextest::run(|command| {
+                select(command, "package(quoin-e2e) and test(/^released::/)")
+                    .env("QUOIN_BINARY", trial::emulated_program())
+            })
+        };
+        step("data of released versions on arm64", on_arm64)
+            .and(check("packages on Debian 13", trial::package_on_debian_13))
+    })
 }
 
 /// Provides what the tests with emulated machines need, and takes those out of `filter` that cannot run here.
@@ -198,13 +221,9 @@ fn without_clusters() -> Outcome {
 }
 
 fn tests(filter: &str) -> Outcome {
-    nextest::run(|command| {
-        workspace::with_clippy(command).args([
-            "--workspace",
-            "--cargo-profile",
-            PROFILE,
-            "--filterset",
-            filter,
-        ])
-    })
+    nextest::run(|command| select(command, filter))
+}
+
+fn select<'a>(nextest: &'a mut Command, filter: &str) -> &'a mut Command {
+    workspace::with_clippy(nextest).args(["--workspace", "--cargo-profile", PROFILE, "--filterset", filter])
 }

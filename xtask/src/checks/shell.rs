@@ -1,4 +1,4 @@
-//! Checks the shell scripts that users get, and the one that prepares the tests' emulated machines.
+//! Checks the shell scripts that users get, and some that prepare tests.
 
 use crate::tools::python;
 use crate::workspace;
@@ -15,6 +15,8 @@ const SCRIPTS: &[&str] = &[
     "deploy/nfs/serve-share",
     "deploy/pacemaker/volume",
     "tests/src/machines/emulated.sh",
+    "xtask/scripts/emulated-quoin.sh",
+    "xtask/scripts/package-in.sh",
 ];
 
 pub(crate) fn run() -> Result<(), String> {

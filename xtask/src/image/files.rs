@@ -2,6 +2,7 @@
 //!
 //! Whole packages would be several times as large: the one for XFS alone brings Python and ICU.
 
+use crate::architecture::Architecture;
 use crate::tools::apt::{Apt, Suite};
 use crate::workspace::{self, at};
 use std::fs;
@@ -27,9 +28,9 @@ const LINKS: [(&str, &str); 8] = [
 ];
 
 /// Unpacks the packages and their dependencies, each into a directory with its name.
-fn unpack(suite: Suite, programs: Programs, into: &Path) -> Result<Vec<PathBuf>, String> {
+fn unpack(apt: &Apt, programs: Programs, into: &Path) -> Result<Vec<PathBuf>, String> {
     let names: Vec<_> = programs.iter().map(|(package, _)| *package).chain(["base-files"]).collect();
-    let mut files = Apt::new(suite)?.download_all(&names)?;
+    let mut files = apt.download_all(&names)?;
     files.sort();
     let unpack = |file: &PathBuf| {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -44,6 +45,7 @@ fn unpack(suite: Suite, programs: Programs, into: &Path) -> Result<Vec<PathBuf>,
 
 pub(super) struct Image<'a> {
     pub(super) root: &'a Path,
+    architecture: Architecture,
     packages: Vec<PathBuf>,
 }
 
@@ -52,12 +54,15 @@ impl<'a> Image<'a> {
     pub(super) fn new(
         root: &'a Path,
         suite: Suite,
+        architecture: Architecture,
         programs: Programs,
         scratch: &Path,
     ) -> Result<Self, String> {
+        [root, scratch].into_iter().try_for_each(workspace::empty_dir)?;
         DIRS.iter().try_for_each(|dir| workspace::empty_dir(&root.join(dir)))?;
         LINKS.iter().try_for_each(|(link, to)| symlink(to, root.join(link))).map_err(at(root))?;
-        let image = Self { root, packages: unpack(suite, programs, scratch)? };
+        let packages = unpack(&Apt::for_architecture(suite, architecture)?, programs, scratch)?;
+        let image = Self { root, architecture, packages };
         for name in programs.iter().flat_map(|(_, names)| *names) {
             let program = image.add(name, &["usr/bin", "usr/sbin", "bin", "sbin"], "usr/bin")?;
             image.add_libraries_of(&program)?;
@@ -107,7 +112,7 @@ impl<'a> Image<'a> {
         if self.root.join("usr/lib").join(name).exists() {
             return Ok(());
         }
-        let dir = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
+        let dir = format!("lib/{}-linux-gnu", self.architecture.machine());
         let dirs: [&str; 4] = [&dir, &format!("usr/{dir}"), &format!("usr/{dir}/ganesha"), "usr/lib/ganesha"];
         self.add_libraries_of(&self.add(name, &dirs, "usr/lib")?)
     }

@@ -1,16 +1,18 @@
-//! Packs a directory as an image with one layer (OCI Image Format Specification, "Image Layout").
+//! Packs an image with one layer for each architecture (OCI Image Format Specification, "Image Layout").
 //!
 //! The archive contains no times and no owners, so the same files give the same digest.
 
-use super::{ENTRYPOINT, REGISTRY};
+use super::{ENTRYPOINT, Packed};
+use crate::architecture::Architecture;
 use crate::workspace::{self, at};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, BufWriter, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// What `setcap cap_sys_resource=p` stores. Kubernetes passes a capability on to a user other than root only if the
 /// program's file permits it. It is not marked as effective, so the program also starts where its container lacks it.
@@ -18,41 +20,80 @@ const CAPABILITY: [u8; 20] = [0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0,
 
 /// What an image is called, and how it runs.
 pub(super) struct Settings {
-    pub(super) name: &'static str,
+    /// What its repository adds to the name of the main one.
+    pub(super) suffix: &'static str,
     pub(super) title: &'static str,
     pub(super) tag: &'static str,
     pub(super) user: &'static str,
+    pub(super) path: &'static str,
     pub(super) entrypoint: &'static str,
 }
 
 impl Settings {
-    pub(super) fn reference(&self) -> String {
-        format!("{REGISTRY}/{}:{}", self.name, self.tag)
+    pub(super) fn reference(&self, repository: &str) -> String {
+        format!("{repository}{}:{}", self.suffix, self.tag)
     }
 }
 
-/// Writes the `archive` with the files below `root`. Its content is put together in `layout`.
-pub(super) fn write(root: &Path, settings: &Settings, layout: &Path, archive: &Path) -> Result<(), String> {
-    workspace::empty_dir(&layout.join("blobs/sha256"))?;
-    let plain = layout.join("layer");
-    layer(root, &plain).map_err(at(&plain))?;
-    let config = config(settings, &workspace::sha256(&plain)?)?;
-    workspace::run(Command::new("gzip").arg("--no-name").arg(&plain))?;
-    let layer = add_blob(layout, "layer.gz", "application/vnd.oci.image.layer.v1.tar+gzip")?;
-    let config = add_json(layout, &config, "application/vnd.oci.image.config.v1+json")?;
-    let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer]});
-    let mut manifest = add_json(layout, &manifest, MANIFEST)?;
-    let name = settings.reference();
-    manifest["annotations"] =
-        json!({"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name});
-    let files = [
-        ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
-        ("index.json", json!({"schemaVersion": 2, "manifests": [manifest]})),
-        // `docker load` reads this instead of the index.
-        ("manifest.json", json!([{"Config": path(&config), "RepoTags": [name], "Layers": [path(&layer)]}])),
-    ];
-    files.iter().try_for_each(|(name, content)| workspace::write(&layout.join(name), content.to_string()))?;
-    tar(layout, &[&files.map(|(name, _)| name)[..], &["blobs"]].concat(), archive)
+/// An image that is being put together in a directory.
+pub(super) struct Layout {
+    settings: Settings,
+    dir: PathBuf,
+    manifests: Vec<Value>,
+    /// `docker load` may read this instead of the index, and then gets only the first architecture.
+    for_docker: Option<Value>,
+}
+
+impl Layout {
+    pub(super) fn new(settings: Settings, dir: PathBuf) -> Result<Self, String> {
+        workspace::empty_dir(&dir.join("blobs/sha256"))?;
+        Ok(Self { settings, dir, manifests: Vec::new(), for_docker: None })
+    }
+
+    /// Adds an architecture, with the files below `root`.
+    pub(super) fn add(&mut self, root: &Path, architecture: Architecture) -> Result<(), String> {
+        let plain = self.dir.join("layer");
+        layer(root, &plain).map_err(at(&plain))?;
+        let config = config(&self.settings, architecture, &workspace::sha256(&plain)?);
+        workspace::run(Command::new("gzip").arg("--no-name").arg(&plain))?;
+        let layer = add_blob(&self.dir, "layer.gz", "application/vnd.oci.image.layer.v1.tar+gzip")?;
+        let config = add_json(&self.dir, &config, "application/vnd.oci.image.config.v1+json")?;
+        let manifest =
+            json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer]});
+        let mut manifest = add_json(&self.dir, &manifest, MANIFEST)?;
+        manifest["platform"] = json!({"architecture": architecture.name(), "os": "linux"});
+        self.manifests.push(manifest);
+        self.for_docker.get_or_insert(json!({"Config": path(&config), "Layers": [path(&layer)]}));
+        Ok(())
+    }
+
+    /// Writes the archive into a directory.
+    pub(super) fn pack(self, repository: &str, into: &Path) -> Result<Packed, String> {
+        let Self { settings, dir, manifests, for_docker } = self;
+        let mut top = match &manifests[..] {
+            [only] => only.clone(),
+            _ => add_json(
+                &dir,
+                &json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}),
+                INDEX,
+            )?,
+        };
+        let (reference, mut for_docker) = (settings.reference(repository), for_docker.unwrap_or_default());
+        top["annotations"] =
+            json!({"io.containerd.image.name": reference, "org.opencontainers.image.ref.name": reference});
+        for_docker["RepoTags"] = json!([reference]);
+        let files = [
+            ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
+            ("index.json", json!({"schemaVersion": 2, "manifests": [top]})),
+            ("manifest.json", json!([for_docker])),
+        ];
+        files
+            .iter()
+            .try_for_each(|(name, content)| workspace::write(&dir.join(name), content.to_string()))?;
+        let archive = into.join(format!("quoin{}-{}.tar", settings.suffix, settings.tag));
+        tar(&dir, &[&files.map(|(name, _)| name)[..], &["blobs"]].concat(), &archive)?;
+        Ok(Packed { archive, reference, digest: top["digest"].as_str().unwrap_or_default().to_owned() })
+    }
 }
 
 fn layer(root: &Path, archive: &Path) -> io::Result<()> {
@@ -86,13 +127,13 @@ fn add_files(builder: &mut tar::Builder<impl Write>, root: &Path, dir: &Path) ->
     Ok(())
 }
 
-fn config(settings: &Settings, layer_sha256: &str) -> Result<Value, String> {
-    Ok(json!({
-        "architecture": crate::package::architecture()?,
+fn config(settings: &Settings, architecture: Architecture, layer_sha256: &str) -> Value {
+    json!({
+        "architecture": architecture.name(),
         "os": "linux",
         "config": {
             "User": settings.user,
-            "Env": ["PATH=/usr/bin"],
+            "Env": [format!("PATH={}", settings.path)],
             "Entrypoint": [settings.entrypoint],
             "Labels": {
                 "org.opencontainers.image.title": settings.title,
@@ -101,7 +142,7 @@ fn config(settings: &Settings, layer_sha256: &str) -> Result<Value, String> {
         },
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{layer_sha256}")]},
         "history": [{"created_by": "cargo xtask image"}],
-    }))
+    })
 }
 
 fn add_json(layout: &Path, content: &Value, media_type: &str) -> Result<Value, String> {

@@ -3,7 +3,7 @@
 
 use super::USER;
 use super::files::{Image, Programs};
-use crate::package;
+use crate::package::{Program, licenses};
 use crate::tools::apt::Suite;
 use crate::workspace::{self, at};
 use std::os::unix::fs::symlink;
@@ -26,13 +26,14 @@ const AUTHORITIES: (&str, &str) = ("ca-certificates", "etc/ssl/certs/ca-certific
 const LINKS: [(&str, &str); 2] = [("usr/bin/mkfs.ext4", "mke2fs"), ("usr/bin/modprobe", "kmod")];
 
 /// Writes the files below `root`. Packages are unpacked in `scratch`.
-pub(super) fn write(root: &Path, program: &Path, scratch: &Path) -> Result<(), String> {
-    let image = Image::new(root, Suite::Release, PROGRAMS, scratch)?;
+pub(super) fn write(root: &Path, program: &Program, scratch: &Path) -> Result<(), String> {
+    let image = Image::new(root, Suite::Release, program.architecture, PROGRAMS, scratch)?;
     LINKS.iter().try_for_each(|(link, to)| symlink(to, root.join(link))).map_err(at(root))?;
-    image.add_libraries_of(&package::stripped(program, &root.join("usr/bin"))?)?;
+    image.add_libraries_of(&program.stripped(&root.join("usr/bin"))?)?;
     LOADED_LIBRARIES.iter().try_for_each(|name| image.add_library(name))?;
     image.add("mke2fs.conf", &["etc"], "etc")?;
     add_authorities(&image, &scratch.join(AUTHORITIES.0))?;
+    workspace::write(&root.join("usr/share/doc/quoin").join(licenses::FILE), licenses::text()?)?;
     // Without this file, `mount` believes that SELinux is off, and drops the option `context`.
     workspace::empty_dir(&root.join("etc/selinux"))?;
     workspace::write(&root.join("etc/selinux/config"), "")?;

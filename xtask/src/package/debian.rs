@@ -1,6 +1,6 @@
 //! The Debian packages, from the control files in `deploy/debian` and `deploy/proxmox/debian`.
 
-use super::{QUICK_COMPRESSION, glibc, tree};
+use super::{Contents, QUICK_COMPRESSION, glibc, tree};
 use crate::workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,30 +8,22 @@ use std::process::Command;
 /// The services of Proxmox that start and stop guests.
 const PROXMOX_SERVICES: [&str; 2] = ["pve-guests", "pve-ha-lrm"];
 
-/// Writes the package of these sources into `dir`, with this level of compression.
-pub(crate) fn write(
-    dir: &Path,
-    sources: &Path,
-    program: &Path,
-    version: &str,
-    level: u8,
-) -> Result<PathBuf, String> {
-    let architecture = super::architecture()?;
-    let root = dir.join("debian");
-    tree::write(&root.join("usr"), sources, program, "vendor-completions")?;
-    // Empty: dpkg never touches what administrators put there.
-    tree::make_dir(&root.join("etc/quoin"))?;
-    tree::copy_if_there(&sources.join("deploy/needrestart"), &root.join("etc/needrestart/conf.d"), 0o644)?;
+/// Writes the package `quoin` into `dir`.
+pub(super) fn write(dir: &Path, contents: &Contents) -> Result<PathBuf, String> {
+    let Contents { ref sources, ref program, version, level, .. } = *contents;
+    let (root, architecture) = (dir.join("debian"), contents.architecture.name());
+    tree::write_root(&root, contents, "vendor-completions")?;
     write_control(
         &root,
         &sources.join("deploy/debian"),
-        &[("@VERSION@", version), ("@GLIBC@", &glibc::needed_by(program)?)],
+        &[("@VERSION@", version), ("@ARCHITECTURE@", architecture), ("@GLIBC@", &glibc::needed_by(program)?)],
     )?;
     build(&root, dir.join(format!("quoin_{version}_{architecture}.deb")), level)
 }
 
 /// The same for the package `quoin-proxmox`.
-pub(crate) fn write_proxmox(dir: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
+pub(super) fn write_proxmox(dir: &Path, contents: &Contents) -> Result<PathBuf, String> {
+    let Contents { version, level, .. } = *contents;
     let sources = workspace::root().join("deploy/proxmox");
     let root = dir.join("proxmox");
     tree::copy(&sources.join("perl"), &root.join("usr/share/perl5"), 0o644)?;
@@ -49,6 +41,7 @@ pub(crate) fn write_proxmox(dir: &Path, version: &str, level: u8) -> Result<Path
 }
 
 fn build(root: &Path, file: PathBuf, level: u8) -> Result<PathBuf, String> {
+    tree::ignore_umask(root)?;
     let mut dpkg = Command::new("dpkg-deb");
     // Debian reads zstd only since Debian 12, but the tests' emulated machines unpack it several times as fast.
     dpkg.arg(if level == QUICK_COMPRESSION { "-Zzstd" } else { "-Zxz" }).arg(format!("-z{level}"));
@@ -65,7 +58,6 @@ fn write_control(root: &Path, from: &Path, values: &[(&str, &str)]) -> Result<()
         tree::copy_if_there(&from.join(name), &into.join(name), mode)?;
     }
     let control = workspace::read(&from.join("control"))?
-        .replace("@ARCHITECTURE@", super::architecture()?)
         .replace("@KIBIBYTES@", usage.split_whitespace().next().unwrap_or_default());
     let control = values.iter().fold(control, |text, (placeholder, value)| text.replace(placeholder, value));
     workspace::write(&into.join("control"), control)

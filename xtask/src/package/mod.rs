@@ -1,15 +1,20 @@
-//! `cargo xtask package`: builds a Debian package, a tarball for other systems, and the plugin for Proxmox VE.
+//! `cargo xtask package`: builds a Debian package, an RPM, a tarball for other systems, and the plugin for Proxmox VE.
 //!
-//! The first two have the same program, which runs with any C library since [`glibc::PROMISED`]. The end-to-end tests
+//! The first three have the same program, which runs with any C library since [`glibc::PROMISED`]. The end-to-end tests
 //! run packages of their own, whose program comes from the build of the other tests. It has assertions, and may need a
 //! C library as new as this machine's.
 
 mod debian;
 mod glibc;
+pub(crate) mod licenses;
+mod program;
+mod rpm;
 mod tree;
 
-use crate::tools::zig;
-use crate::workspace;
+pub(crate) use program::{Build, Program, portable_build};
+
+use crate::architecture::Architecture;
+use crate::{tools, workspace};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,80 +22,99 @@ use std::process::Command;
 /// Thorough compression takes half a minute, which is wasted on the tests' packages.
 const QUICK_COMPRESSION: u8 = 1;
 
-/// How the program is built.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Build {
-    /// For users.
-    Release,
-    /// Like the tests.
-    Debug,
+/// Writes a package into a directory, and returns its file.
+type Write = fn(&Path, &Contents) -> Result<PathBuf, String>;
+
+/// Each package, and the tool that it needs.
+const FORMATS: [(&str, &str, Write); 4] = [
+    ("the tarball", "tar", tarball),
+    ("the Debian package", "dpkg-deb", debian::write),
+    ("the plugin for Proxmox VE", "dpkg-deb", debian::write_proxmox),
+    ("the RPM", "rpmbuild", rpm::write),
+];
+
+/// What packages are made from.
+struct Contents {
+    /// These may be the sources of the last release, which lack what was added since.
+    sources: PathBuf,
+    version: &'static str,
+    architecture: Architecture,
+    program: PathBuf,
+    /// The same program for this machine, which writes the manual pages and the completions.
+    native: PathBuf,
+    licenses: String,
+    /// The level of compression.
+    level: u8,
 }
 
-/// Builds the program, and returns its path.
-pub(crate) fn program(build: Build) -> Result<PathBuf, String> {
-    match build {
-        Build::Release => {
-            let program = zig::build(glibc::PROMISED)?;
-            glibc::check(&program, glibc::PROMISED).map(|()| program)
-        }
-        Build::Debug => {
-            // With a test among the targets, dependencies have the same features as in the build of all tests.
-            workspace::run(&mut workspace::full_build(&["build", "--bin", "quoin", "--test", "e2e"]))?;
-            Ok(workspace::built("quoin"))
-        }
+impl Contents {
+    /// Leaves the packages' program in `dir`.
+    fn new(program: &Program, version: &'static str, level: u8, dir: &Path) -> Result<Self, String> {
+        Ok(Self {
+            sources: workspace::root(),
+            version,
+            architecture: program.architecture,
+            program: program.stripped(dir)?,
+            native: program.native()?,
+            licenses: licenses::text()?,
+            level,
+        })
     }
 }
 
-/// Builds the program and all packages.
+/// Builds the program and its packages.
 pub(crate) fn run(build: Build) -> Result<(), String> {
-    let built = program(build)?;
-    let dir = workspace::target().join("package");
-    workspace::empty_dir(&dir)?;
-    let program = stripped(&built, &dir)?;
-    let (version, level) = match build {
-        Build::Release => (env!("CARGO_PKG_VERSION"), 6),
-        Build::Debug => (concat!(env!("CARGO_PKG_VERSION"), "+debug"), QUICK_COMPRESSION),
-    };
-    for package in [
-        debian::write(&dir, &workspace::root(), &program, version, level)?,
-        debian::write_proxmox(&dir, version, level)?,
-        tarball(&dir, &program, version, level)?,
-    ] {
+    for package in write(build, &workspace::target().join("package"))? {
         let bytes = fs::metadata(&package).map_or(0, |file| file.len());
         println!("{} ({} MiB)", package.display(), bytes.div_ceil(1 << 20));
     }
     Ok(())
 }
 
-/// Writes a release's Debian package into `dir`, from its own sources and program, for the tests that upgrade it.
-pub(crate) fn of_release(dir: &Path, sources: &Path, built: &Path, version: &str) -> Result<PathBuf, String> {
-    debian::write(dir, sources, &stripped(built, dir)?, version, QUICK_COMPRESSION)
-}
-
-/// What Debian and container images call this machine's architecture.
-pub(crate) fn architecture() -> Result<&'static str, String> {
-    match std::env::consts::ARCH {
-        "x86_64" => Ok("amd64"),
-        "aarch64" => Ok("arm64"),
-        other => Err(format!("Debian's name for {other} is not known")),
+/// Builds the program, and replaces `dir` with the packages that this machine has the tools for. Returns their files.
+pub(crate) fn write(build: Build, dir: &Path) -> Result<Vec<PathBuf>, String> {
+    let program = Program::build(build)?;
+    let (version, level) = match build {
+        Build::Release(_) => (env!("CARGO_PKG_VERSION"), 6),
+        Build::Debug => (concat!(env!("CARGO_PKG_VERSION"), "+debug"), QUICK_COMPRESSION),
+    };
+    workspace::empty_dir(dir)?;
+    let (contents, mut files) = (Contents::new(&program, version, level, dir)?, Vec::new());
+    for (package, tool, write) in FORMATS {
+        if tools::is_installed(tool) {
+            files.push(write(dir, &contents)?);
+        } else {
+            println!("{package} is left out, because {tool} is not installed");
+        }
     }
+    Ok(files)
 }
 
-/// A copy of the program without its debug information, which is most of it. Backtraces keep the functions' names.
-pub(crate) fn stripped(built: &Path, dir: &Path) -> Result<PathBuf, String> {
-    let program = dir.join("quoin");
-    tree::make_dir(dir)?;
-    workspace::run(Command::new("objcopy").arg("--strip-debug").args([built, &program]))?;
-    Ok(program)
+/// Writes a release's Debian package into `dir`, from its own sources and program, for the tests that upgrade it.
+pub(crate) fn of_release(
+    dir: &Path,
+    sources: &Path,
+    built: &Path,
+    version: &'static str,
+) -> Result<PathBuf, String> {
+    let program = Program { file: built.to_owned(), architecture: Architecture::native()? };
+    debian::write(
+        dir,
+        &Contents {
+            sources: sources.to_owned(),
+            ..Contents::new(&program, version, QUICK_COMPRESSION, dir)?
+        },
+    )
 }
 
 /// The tarball: everything in one directory, which may be anywhere.
-fn tarball(dir: &Path, program: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
-    let name = format!("quoin-{version}-{}-linux", std::env::consts::ARCH);
-    tree::write(&dir.join(&name), &workspace::root(), program, "site-functions")?;
+fn tarball(dir: &Path, contents: &Contents) -> Result<PathBuf, String> {
+    let name = format!("quoin-{}-{}-linux", contents.version, contents.architecture.machine());
+    tree::write(&dir.join(&name), contents, "site-functions")?;
+    tree::ignore_umask(&dir.join(&name))?;
     let file = dir.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
-    tar.arg(format!("--use-compress-program=gzip -{level}"));
+    tar.arg(format!("--use-compress-program=gzip -{}", contents.level));
     tar.args(["--create", "--owner=0", "--group=0", "--sort=name", "--file"]).arg(&file);
     workspace::run(tar.arg("--directory").arg(dir).arg(&name))?;
     Ok(file)

@@ -1,5 +1,6 @@
 //! The files that every kind of package has.
 
+use super::{Contents, licenses};
 use crate::workspace;
 use std::fs;
 use std::io;
@@ -8,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// What users may want to read, with the same paths as in the repository, so that links between pages work.
-const DOCUMENTS: [&str; 8] = [
+const DOCUMENTS: [&str; 9] = [
     "README.md",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
@@ -17,36 +18,52 @@ const DOCUMENTS: [&str; 8] = [
     "LICENSE",
     "docs",
     "deploy",
+    "proto",
 ];
 
+/// Like [`write`], for a package that also has files outside `/usr`.
+pub(super) fn write_root(root: &Path, contents: &Contents, zsh: &str) -> Result<(), String> {
+    write(&root.join("usr"), contents, zsh)?;
+    // Empty, so that the package manager never touches what administrators put there.
+    make_dir(&root.join("etc/quoin"))?;
+    copy_if_there(&contents.sources.join("deploy/needrestart"), &root.join("etc/needrestart/conf.d"), 0o644)
+}
+
 /// Writes the files below `prefix`, which is `/usr` on a system. Its zsh looks for completions in `share/zsh` and this
-/// directory. `sources` may be those of the last release, which lack what was added since.
-pub(crate) fn write(prefix: &Path, sources: &Path, program: &Path, zsh: &str) -> Result<(), String> {
+/// directory.
+pub(super) fn write(prefix: &Path, contents: &Contents, zsh: &str) -> Result<(), String> {
+    let Contents { sources, program, native, .. } = contents;
     let share = prefix.join("share");
     copy(program, &prefix.join("bin/quoin"), 0o755)?;
     copy(&sources.join("deploy/faults"), &prefix.join("bin"), 0o755)?;
     copy(&sources.join("deploy/pacemaker"), &prefix.join("lib/ocf/resource.d/quoin"), 0o755)?;
     let manual = share.join("man/man1");
     make_dir(&manual)?;
-    workspace::output(Command::new(program).arg("man-pages").arg(&manual))?;
+    workspace::output(Command::new(native).arg("man-pages").arg(&manual))?;
     for (shell, dir, name) in [
         ("bash", "bash-completion/completions", "quoin"),
         ("zsh", &format!("zsh/{zsh}"), "_quoin"),
         ("fish", "fish/vendor_completions.d", "quoin.fish"),
     ] {
-        let script = workspace::output(Command::new(program).args(["completions", shell]))?;
+        let script = workspace::output(Command::new(native).args(["completions", shell]))?;
         let dir = share.join(dir);
         make_dir(&dir)?;
         fs::write(dir.join(name), script).map_err(|error| format!("{}: {error}", dir.display()))?;
     }
     copy(&sources.join("deploy/systemd"), &prefix.join("lib/systemd/system"), 0o644)?;
     copy(&sources.join("deploy/udev"), &prefix.join("lib/udev/rules.d"), 0o644)?;
+    copy_if_there(&sources.join("deploy/firewalld"), &prefix.join("lib/firewalld/services"), 0o644)?;
     for (name, dir) in [("mount.quoin", "sbin"), ("quoin-fstab-generator", "lib/systemd/system-generators")] {
         copy_if_there(&sources.join("deploy/fstab").join(name), &prefix.join(dir).join(name), 0o755)?;
     }
-    DOCUMENTS
-        .iter()
-        .try_for_each(|name| copy(&sources.join(name), &share.join("doc/quoin").join(name), 0o644))
+    let documents = share.join("doc/quoin");
+    DOCUMENTS.iter().try_for_each(|name| copy(&sources.join(name), &documents.join(name), 0o644))?;
+    workspace::write(&documents.join(licenses::FILE), &contents.licenses)
+}
+
+/// Gives all files modes that do not depend on who builds them.
+pub(super) fn ignore_umask(root: &Path) -> Result<(), String> {
+    workspace::run(Command::new("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(root))
 }
 
 pub(crate) fn make_dir(path: &Path) -> Result<(), String> {
@@ -83,7 +100,16 @@ mod tests {
         let script = "#!/bin/sh\nif [ $1 = man-pages ]; then echo page >$2/quoin.1; else echo $2; fi\n";
         fs::write(&program, script).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        write(&dir.join("usr"), &workspace::root(), &program, "vendor-completions").unwrap();
+        let contents = Contents {
+            sources: workspace::root(),
+            version: "1",
+            architecture: crate::architecture::Architecture::Arm64,
+            program: program.clone(),
+            native: program,
+            licenses: String::new(),
+            level: 1,
+        };
+        write(&dir.join("usr"), &contents, "vendor-completions").unwrap();
         let read = |path: &str| fs::read_to_string(dir.join("usr").join(path)).unwrap();
         assert_eq!((read("bin/quoin").as_str(), read("share/man/man1/quoin.1").as_str()), (script, "page\n"));
         assert_eq!(read("share/bash-completion/completions/quoin"), "bash\n");

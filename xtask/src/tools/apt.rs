@@ -1,6 +1,7 @@
 //! Downloads Debian packages without installing them: runs apt with its own sources, lists and state. That needs no
 //! root, ignores what is installed, and does not change the system.
 
+use crate::architecture::Architecture;
 use crate::workspace::{self, at};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,8 @@ const ALIASES: [&str; 5] = ["stable", "oldstable", "oldoldstable", "testing", "u
 pub(crate) enum Suite {
     /// Those of the system's release.
     Release,
+    /// The same with their security updates.
+    Updated,
     /// Newer packages, built for the release.
     Backports,
     /// Debian 13 with its backports, whatever the system is. `PACKAGE/trixie-backports` asks for a backport.
@@ -44,19 +47,26 @@ impl Source {
 pub(crate) struct Apt {
     options: Vec<String>,
     archives: PathBuf,
+    architecture: Architecture,
 }
 
 impl Apt {
     /// Uses the site from which the system gets its own packages.
     pub(crate) fn new(suite: Suite) -> Result<Self, String> {
+        Self::for_architecture(suite, Architecture::native()?)
+    }
+
+    /// The same for the packages of any architecture.
+    pub(crate) fn for_architecture(suite: Suite, architecture: Architecture) -> Result<Self, String> {
         let source = own_source()?;
         let distribution = about_system("ID");
         let keyring = keyring(Path::new("/"), &distribution);
         match suite {
-            Suite::Release => Self::update(&[source], &keyring),
-            Suite::Backports => Self::update(&[source.backports()], &keyring),
-            Suite::Newest if distribution == "debian" => Self::newest(&source.site, &keyring),
-            Suite::Newest => Self::update(&[source], &keyring)?.for_debian(),
+            Suite::Release => Self::update(&[source], &keyring, architecture),
+            Suite::Updated => Self::update(&[source, security_source()?], &keyring, architecture),
+            Suite::Backports => Self::update(&[source.backports()], &keyring, architecture),
+            Suite::Newest if distribution == "debian" => Self::newest(&source.site, &keyring, architecture),
+            Suite::Newest => Self::update(&[source], &keyring, architecture)?.for_debian(),
         }
     }
 
@@ -64,24 +74,34 @@ impl Apt {
     pub(super) fn for_debian(&self) -> Result<Self, String> {
         let keys = super::dir().join("debian-keys");
         super::fetch(&keys, |dir| self.extract("debian-archive-keyring", dir))?;
-        Self::newest(DEBIAN.0, &keyring(&keys, "debian"))
+        Self::newest(DEBIAN.0, &keyring(&keys, "debian"), self.architecture)
     }
 
-    fn newest(site: &str, keyring: &Path) -> Result<Self, String> {
+    fn newest(site: &str, keyring: &Path, architecture: Architecture) -> Result<Self, String> {
         let source =
             || Source { site: site.to_owned(), suite: DEBIAN.1.to_owned(), components: vec!["main"] };
-        Self::update(&[source(), source().backports()], keyring)
+        Self::update(&[source(), source().backports()], keyring, architecture)
     }
 
-    fn update(sources: &[Source], keyring: &Path) -> Result<Self, String> {
+    fn update(sources: &[Source], keyring: &Path, architecture: Architecture) -> Result<Self, String> {
         let name = Vec::from_iter(sources.iter().map(|source| source.suite.as_str())).join("+");
-        let apt = Self::prepare(&super::dir().join("apt").join(&name), sources, keyring)
-            .map_err(|error| format!("cannot prepare apt's lists of {name}: {error}"))?;
+        let apt = Self::prepare(
+            &super::dir().join("apt").join(architecture.name()).join(&name),
+            sources,
+            keyring,
+            architecture,
+        )
+        .map_err(|error| format!("cannot prepare apt's lists of {name}: {error}"))?;
         workspace::run(apt.command("apt-get").args(["update", "-qq"]))?;
         Ok(apt)
     }
 
-    fn prepare(dir: &Path, lines: &[Source], keyring: &Path) -> std::io::Result<Self> {
+    fn prepare(
+        dir: &Path,
+        lines: &[Source],
+        keyring: &Path,
+        architecture: Architecture,
+    ) -> std::io::Result<Self> {
         let (lists, archives) = (dir.join("lists"), dir.join("archives"));
         fs::create_dir_all(lists.join("partial"))?;
         fs::create_dir_all(archives.join("partial"))?;
@@ -108,7 +128,10 @@ impl Apt {
         options.extend(
             ["APT::Sandbox::User=root", "Acquire::Languages=none", "Acquire::Retries=3"].map(str::to_owned),
         );
-        Ok(Self { options, archives })
+        options.extend(
+            ["Architecture", "Architectures"].map(|key| format!("APT::{key}={}", architecture.name())),
+        );
+        Ok(Self { options, archives, architecture })
     }
 
     fn command(&self, program: &str) -> Command {
@@ -168,11 +191,23 @@ pub(super) fn source() -> Result<(String, String), String> {
 }
 
 fn own_source() -> Result<Source, String> {
-    let format = ["--format", "$(SITE) $(RELEASE) $(COMPONENT)", "Created-By: Packages"];
-    let mut command = Command::new("apt-get");
-    let targets = workspace::output(command.args(["--no-release-info", "indextargets"]).args(format))?;
-    choose(&targets, &about_system("VERSION_CODENAME"))
+    choose(&targets()?, &about_system("VERSION_CODENAME"))
         .ok_or_else(|| "apt has no source with packages of this system's release".to_owned())
+}
+
+fn security_source() -> Result<Source, String> {
+    let suite = own_source()?.suite + "-security";
+    let found = choose(&targets()?, &suite).filter(|source| source.suite == suite);
+    found.ok_or_else(|| format!("apt has no source for {suite}"))
+}
+
+fn targets() -> Result<String, String> {
+    let format = ["--format", "$(SITE) $(RELEASE) $(COMPONENT)", "Created-By: Packages"];
+    workspace::output(Command::new("apt-get").args(["--no-release-info", "indextargets"]).args(format))
+}
+
+pub(crate) fn is_debian_12() -> bool {
+    about_system("ID") == "debian" && about_system("VERSION_ID") == "12"
 }
 
 /// An alias comes last, because other vendors call their suites `stable` too, and their files may be read first.

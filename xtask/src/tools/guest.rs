@@ -81,7 +81,7 @@ fn version(name: &str) -> Option<(u32, u32)> {
 }
 
 /// The name of the kernel's own package.
-fn kernel(apt: &Apt, newest: &str) -> Result<String, String> {
+pub(super) fn kernel(apt: &Apt, newest: &str) -> Result<String, String> {
     let mut packages = apt.dependencies(newest)?.into_iter();
     packages.find(|name| version(name).is_some()).ok_or_else(|| format!("apt knows no package {newest}"))
 }

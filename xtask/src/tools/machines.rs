@@ -8,9 +8,10 @@ use std::process::Command;
 
 /// Beyond the essential ones.
 const PACKAGES: &str = "systemd-sysv,udev,dbus,passwd,e2fsprogs,xfsprogs,fdisk,iproute2,procps,nftables,openssh-server,\
-                        curl,jq,libnbd-bin,pacemaker,pacemaker-cli-utils,corosync,corosync-qdevice,corosync-qnetd";
+                        curl,jq,libnbd-bin,pacemaker,pacemaker-cli-utils,corosync,corosync-qdevice,corosync-qnetd,\
+                        rpm,firewalld,netbase";
 /// Units of those packages that run only if a test starts them.
-const DISABLED: [&str; 4] = ["pacemaker", "corosync", "corosync-qdevice", "corosync-qnetd"];
+const DISABLED: [&str; 5] = ["firewalld", "pacemaker", "corosync", "corosync-qdevice", "corosync-qnetd"];
 /// The same for guests.
 const GUEST_PACKAGES: &str = "mount,kmod,udev,iproute2,procps,psmisc,e2fsprogs,fdisk,socat,jq,nftables,perl,libjson-perl,\
                               lvm2,nfs-common,qemu-utils,pacemaker,pacemaker-cli-utils,corosync,resource-agents,postgresql";
@@ -29,7 +30,7 @@ pub(crate) fn obstacle() -> Option<&'static str> {
         Some("needs root and loop devices")
     } else if !works("unshare", &["--net", "--cgroup", "--pid", "--fork", "--mount-proc", "true"]) {
         Some("needs the right to create namespaces")
-    } else if !works("findmnt", &["--types", "cgroup2", "--options", "rw"]) || !can_kill_cgroups() {
+    } else if !works("findmnt", &["--types", "cgroup2", "--options", "rw"]) || !has_linux([5, 14]) {
         Some("needs Linux 5.14 or newer, with a writable cgroup2")
     } else {
         obstacle_to_building()
@@ -51,9 +52,9 @@ fn works(program: &str, arguments: &[&str]) -> bool {
     workspace::output(Command::new(program).args(arguments)).is_ok()
 }
 
-fn can_kill_cgroups() -> bool {
+pub(crate) fn has_linux(at_least: [u32; 2]) -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    release.split('.').map_while(|number| number.parse::<u32>().ok()).ge([5, 14])
+    release.split('.').map_while(|number| number.parse::<u32>().ok()).ge(at_least)
 }
 
 /// Provides the containers' system, as a directory.
@@ -65,6 +66,12 @@ pub(crate) fn provide() -> Result<(), String> {
         )?;
         Ok(root.to_owned())
     })
+}
+
+/// Provides a Debian 13 with what building the packages needs, apart from Rust. Returns its directory.
+pub(crate) fn provide_for_building() -> Result<PathBuf, String> {
+    build("builder", "trixie", "gcc,libc6-dev,python3,rpm", |root| Ok(root.to_owned()))?;
+    Ok(super::dir().join("builder"))
 }
 
 /// Provides the guests' system, as the image of a disk.

@@ -4,6 +4,7 @@
 //! Everything is fetched by its package's name, through clients that follow the machine's settings for mirrors.
 
 pub(crate) mod apt;
+pub(crate) mod arm64;
 pub(crate) mod backups;
 pub(crate) mod chart;
 pub(crate) mod conda;
@@ -12,10 +13,13 @@ pub(crate) mod guest;
 pub(crate) mod iscsi;
 pub(crate) mod machines;
 pub(crate) mod python;
+pub(crate) mod rust;
 mod system;
 mod unpacked;
 pub(crate) mod web;
 pub(crate) mod zig;
+
+pub(crate) use system::is_installed;
 
 use crate::workspace::{self, at};
 use std::fs;
@@ -81,6 +85,11 @@ pub(crate) fn ceph() -> Result<(), String> {
 
 pub(crate) fn for_perl() -> Result<(), String> {
     system::provide(system::PERL_CRITIC, "checking Perl")
+}
+
+pub(crate) fn for_releases() -> Result<(), String> {
+    system::provide(system::FOR_RELEASES, "making a release")?;
+    conda::HELM.provide()
 }
 
 pub(crate) fn for_counting() -> Result<(), String> {

@@ -70,6 +70,16 @@ pub(super) const FOR_BENCHMARKS: &[Tool] = &[
     movable("strace", "strace"),
 ];
 
+pub(super) const FOR_RELEASES: &[Tool] = &[
+    fixed("dpkg-deb", "dpkg"),
+    fixed("rpmbuild", "rpm"),
+    fixed("objcopy", "binutils"),
+    fixed("objdump", "binutils"),
+];
+
+pub(super) const FOR_TESTING_RELEASES: &[Tool] =
+    &[movable("qemu-system-aarch64", "qemu-system-arm"), fixed("skopeo", "skopeo")];
+
 pub(super) const VALGRIND: &[Tool] = &[fixed("valgrind", "valgrind"), movable("strace", "strace")];
 
 pub(super) const PERL_CRITIC: &[Tool] = &[fixed("perlcritic", "libperl-critic-perl")];
@@ -123,7 +133,7 @@ fn missing(tools: &'static [Tool]) -> Vec<&'static Tool> {
 
 /// Whether a program is unpacked, in `PATH`, or in a directory that is only in root's, as filesystem tools often are.
 /// Debian keeps PostgreSQL's programs in a directory for each version.
-pub(super) fn is_installed(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let root_dirs = ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from);
     let postgres = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();

@@ -24,7 +24,7 @@ pub(super) fn programs() -> PathBuf {
 
 /// Downloads and unpacks these packages with all their dependencies, and writes scripts for these programs.
 pub(super) fn provide(packages: &[&str], names: &[&str]) -> Result<(), String> {
-    provide_in(&super::dir(), packages, names)
+    provide_in(&super::dir(), Suite::Release, packages, names)
 }
 
 /// The same as [`provide`] in a folder of their own, where the programs do not hide the system's. Does nothing if they
@@ -36,13 +36,14 @@ pub(super) fn provide_apart(folder: &str, packages: &[&str], names: &[&str]) -> 
         return Ok(());
     }
     println!("unpacking programs in {}", dir.display());
-    provide_in(&dir, packages, names)
+    provide_in(&dir, Suite::Release, packages, names)
         .map_err(|reason| format!("cannot unpack Debian's {}: {reason}", packages.join(", ")))?;
     fs::write(&list, wanted).map_err(at(&list))
 }
 
-fn provide_in(dir: &Path, packages: &[&str], names: &[&str]) -> Result<(), String> {
-    let files = Apt::new(Suite::Release)?.download_all(packages)?;
+/// Unpacks packages in `DIR/root`, and writes the scripts to `DIR/bin`.
+pub(super) fn provide_in(dir: &Path, suite: Suite, packages: &[&str], names: &[&str]) -> Result<(), String> {
+    let files = Apt::new(suite)?.download_all(packages)?;
     let (root, scripts) = (dir.join("root"), dir.join("bin"));
     fs::create_dir_all(&root).map_err(at(&root))?;
     for file in &files {
