@@ -137,7 +137,8 @@ impl Direct {
                     offset += whole as u64;
                 }
                 Ok(_) => return Ok(false),
-                Err(Errno::INVAL | Errno::OPNOTSUPP) => {
+                // An emulator may lack the call.
+                Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => {
                     self.refused.store(true, Ordering::Relaxed);
                     return Ok(false);
                 }

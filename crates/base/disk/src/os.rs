@@ -161,8 +161,8 @@ impl File for OsFile {
                 Ok(read) => done += read,
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Ok(false),
-                // The filesystem does not support RWF_NOWAIT. The caller then reads on another thread, which always works.
-                Err(Errno::OPNOTSUPP) => {
+                // The filesystem or an emulator lacks RWF_NOWAIT. The caller then reads on another thread, which always works.
+                Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
                     self.knows_cache.store(false, Ordering::Relaxed);
                     return Ok(false);
                 }
