@@ -9,7 +9,7 @@ use tempfile::{NamedTempFile, TempDir};
 
 const EMULATED: Duration = Duration::from_secs(400);
 const START_CLUSTER: &str = "quoin dev --secure --managers 1 --size 512MiB >/tmp/dev 2>&1 & \
-    until grep ready /tmp/dev; do kill -0 $! || break; sleep 1; done; cat /tmp/dev; quoin status --wait=300s";
+    until grep ^ready /tmp/dev; do kill -0 $! || break; sleep 2; done; cat /tmp/dev; kill -0 $!";
 
 /// A system, and a disk with the tests of `disk` and `os`.
 struct Machine {

@@ -19,7 +19,7 @@ pub(super) fn compiler_for(architecture: Architecture) -> Result<Option<PathBuf>
         match workspace::output(Command::new("rustup").args(["target", "add", &target])) {
             Ok(_) => return Ok(None),
             Err(_) if apt::is_debian_12() => {
-                println!("rustup cannot add {target}, so Debian's compiler is used for it")
+                println!("rustup cannot add {target}, so Debian's compiler is used for it");
             }
             Err(reason) => {
                 return Err(format!(
