@@ -3,6 +3,6 @@
 mod alerts;
 mod by_hand;
 mod check_config;
-mod drill;
+pub(crate) mod drill;
 mod install;
 mod released;

@@ -1,12 +1,11 @@
 //! A secure cluster in which one machine runs every role for arm64.
 
-use super::{DATA, VOLUME, emulator, file, set_up, trial};
+use super::{DATA, VOLUME, emulator, file, trial};
+use crate::machines::drill::{passes_with_six_faults, set_up};
 use quoin_e2e::files::entries;
 use quoin_e2e::machines::{Machine, Machines};
-use quoin_e2e::{run, target};
-use std::time::Duration;
+use quoin_e2e::target;
 
-const DRILL_MAX: Duration = Duration::from_secs(900);
 const RESTART: &str = "systemctl daemon-reload
     systemctl restart quoin-cluster-manager 'quoin-storage-node@*' quoin-gateway quoin-mover";
 /// Gives a machine a key for volumes, and a mover with a repository.
@@ -50,11 +49,7 @@ fn it_passes_the_drill_and_data_and_backups_move_between_the_architectures() {
     let first = machines.host(1);
     first.sh(KEYS_AND_BACKUPS).ok();
     move_to_arm64(first);
-
-    let flags = ["drill", "--faults=quoin-faults-ssh", "--yes", "--size=4MiB", "--iops=100", "--output=json"];
-    let report = run(&mut first.command("quoin", &flags), DRILL_MAX).ok().json();
-    let noticed = report["steps"].as_array().unwrap().iter().filter(|step| step["fault"]["noticed"] == true);
-    assert_eq!(noticed.count(), 6, "{report:#}");
+    passes_with_six_faults(first);
 
     first
         .sh(&format!(

@@ -7,7 +7,6 @@ mod rpm;
 
 use crate::PATIENCE;
 use quoin_e2e::files::{entries, find};
-use quoin_e2e::machines::Machines;
 use quoin_e2e::manual::shell;
 use quoin_e2e::target;
 use std::path::PathBuf;
@@ -28,19 +27,6 @@ fn emulator() -> PathBuf {
 fn file(part: &str) -> PathBuf {
     find(&trial().join("dist"), |name| name.contains(part))
         .unwrap_or_else(|| panic!("the release has no *{part}*"))
-}
-
-/// Makes a cluster of the machines, with a disk in each.
-fn set_up(machines: &Machines) {
-    let first = machines.host(1);
-    let token = first.sh("quoin init --output json").ok().json()["token"].as_str().unwrap().to_owned();
-    for machine in &machines.all()[1..] {
-        machine.sh_with_input("quoin join", &token).ok();
-    }
-    for machine in machines.all() {
-        machine.quoin(&["disk", "add", &machine.add_disk(4 << 30)]).ok();
-    }
-    first.quoin(&["status", "--wait=100s"]).ok();
 }
 
 #[test]

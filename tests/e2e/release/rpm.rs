@@ -1,6 +1,7 @@
 //! The RPM, with Debian's rpm and firewalld.
 
-use super::{DATA, VOLUME, file, set_up};
+use super::{DATA, VOLUME, file};
+use crate::machines::drill::set_up;
 use quoin_e2e::files::package;
 use quoin_e2e::machines::Machines;
 

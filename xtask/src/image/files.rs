@@ -79,8 +79,7 @@ impl<'a> Image<'a> {
         workspace::write(&root.join("etc/passwd"), format!("root:x:0:0::/:/bin/sh\n{users}"))?;
         workspace::write(&root.join("etc/group"), "root:x:0:\n")?;
         workspace::write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
-        // The modes do not depend on the builder's umask, and nothing is set-user-ID.
-        workspace::run(Command::new("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(root))?;
+        crate::package::ignore_umask(root)?;
         workspace::run(Command::new("chmod").arg("1777").arg(root.join("tmp")))
     }
 

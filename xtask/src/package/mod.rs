@@ -12,6 +12,7 @@ mod rpm;
 mod tree;
 
 pub(crate) use program::{Build, Program, portable_build};
+pub(crate) use tree::ignore_umask;
 
 use crate::architecture::Architecture;
 use crate::{tools, workspace};

@@ -61,8 +61,8 @@ pub(super) fn write(prefix: &Path, contents: &Contents, zsh: &str) -> Result<(),
     workspace::write(&documents.join(licenses::FILE), &contents.licenses)
 }
 
-/// Gives all files modes that do not depend on who builds them.
-pub(super) fn ignore_umask(root: &Path) -> Result<(), String> {
+/// Gives all files modes that do not depend on who builds them, and are not set-user-ID.
+pub(crate) fn ignore_umask(root: &Path) -> Result<(), String> {
     workspace::run(Command::new("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(root))
 }
 

@@ -47,8 +47,16 @@ pub(super) fn check(root: &Path, version: &str) -> Result<String, String> {
     };
     let changed = git(&["status", "--porcelain", "--untracked-files=normal"])?;
     let mut problems = Vec::from_iter(changed.lines().map(|line| format!("{} is not committed", &line[3..])));
-    let ignored =
-        git(&["ls-files", "--others", "--ignored", "--exclude-standard", "--directory", "docs", "deploy", "proto"])?;
+    let ignored = git(&[
+        "ls-files",
+        "--others",
+        "--ignored",
+        "--exclude-standard",
+        "--directory",
+        "docs",
+        "deploy",
+        "proto",
+    ])?;
     problems.extend(ignored.lines().map(|file| format!("{file} is ignored by git, but would be packaged")));
 
     let (chart, changelog) =
