@@ -112,7 +112,7 @@ pub(crate) fn of_release(
 fn tarball(dir: &Path, contents: &Contents) -> Result<PathBuf, String> {
     let name = format!("quoin-{}-{}-linux", contents.version, contents.architecture.machine());
     tree::write(&dir.join(&name), contents, "site-functions")?;
-    tree::ignore_umask(&dir.join(&name))?;
+    ignore_umask(&dir.join(&name))?;
     let file = dir.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.arg(format!("--use-compress-program=gzip -{}", contents.level));
