@@ -1,7 +1,8 @@
-//! Copies on nodes with given labels and near their clients, and what `volume show` says about them.
+//! Copies in pools, on nodes with given labels and near their clients, and what `volume show` says about them.
 
 use crate::PATIENCE;
-use quoin_e2e::{Cluster, Nbd, Roles, until};
+use quoin_e2e::load::Plan;
+use quoin_e2e::{Cluster, Load, Nbd, Roles, until};
 
 #[test]
 fn copies_go_where_they_are_wanted_and_say_why() {
@@ -39,4 +40,36 @@ fn copies_go_where_they_are_wanted_and_say_why() {
         (&listed["volumes"][0]["on"]["ssd"], &listed["volumes"][0]["local"]),
         (&"true".into(), &true.into())
     );
+}
+
+#[test]
+fn a_volume_moves_to_another_pool_under_load_with_its_snapshot() {
+    let mut roles = Roles::start();
+    (4..=5).for_each(|n| roles.start_node_with(n, "pool = \"hdd\""));
+    roles.until_ready();
+    let address = roles.start_gateway("gateway-1");
+    let quoin = |line: &str| roles.quoin(&Vec::from_iter(line.split(' ')));
+    quoin("volume create db --size 64MiB --copies 2").ok();
+    Nbd::open(address, "db").unwrap().write(63 << 20, &[7; 65536]).unwrap();
+    quoin("snapshot create db@before").ok();
+    Nbd::open(address, "db").unwrap().write(63 << 20, &[0; 65536]).unwrap();
+    quoin("volume set db --pool HDD").code(2);
+    let refused = quoin("volume set db --pool tape").code(1);
+    assert!(refused.stderr.contains("(default, hdd)"), "{refused:?}");
+
+    let load = Load::start(address, "db", Plan { reads_of_ten: 5, flush_every: 50, ..Plan::PLAIN });
+    load.until_more(100, PATIENCE);
+    let begun = quoin("volume set db --pool hdd --no-wait --output json").ok().json();
+    assert_eq!(begun["relocation"]["copies"], 2);
+    assert!(quoin("volume set db --pool hdd").ok().stdout.contains("in place, in pool hdd"));
+    load.until_more(100, PATIENCE);
+    let work = load.stop();
+    assert!(quoin("volume create old --from db@before").ok().stdout.contains("in pool hdd"));
+    assert_eq!(roles.json(&["status"])["pools"][1]["provisioned_bytes"], 256 << 20);
+
+    for n in 1..=3 {
+        roles.terminate(&format!("node-{n}"), PATIENCE);
+    }
+    work.verify(&mut Nbd::open(address, "db").unwrap());
+    assert!(Nbd::open(address, "old").unwrap().read(63 << 20, 65536).unwrap() == [7; 65536]);
 }

@@ -20,6 +20,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("iscsi", 25),
     ("reconnects", 25),
     ("repairs", 25),
+    ("pools", 15),
     ("shrink", 25),
     ("cut-link", 10),
     ("pairs", 15),

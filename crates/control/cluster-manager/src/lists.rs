@@ -198,10 +198,13 @@ pub fn status(
         true => all.values().map(|volume| view.volume(volume)).collect(),
         false => problems.volumes,
     };
+    let nodes = view.nodes();
     v1::ClusterStatus {
         cluster_id: cluster_id(view.state),
         cluster_name: view.state.name(),
-        nodes: view.nodes(),
+        pools: crate::view::pools::all(view.state, &nodes),
+        knows_pools: view.state.supports(quoin_cluster::Feature::Pools),
+        nodes,
         gateways: view.gateways(),
         movers: view.movers(),
         volumes_left_out: (all.len() - volumes.len()) as u64,

@@ -15,6 +15,7 @@ pub(crate) mod members;
 mod movers;
 mod pairs;
 mod policies;
+pub(crate) mod pools;
 mod replaced;
 pub(crate) mod restores;
 pub mod series;
@@ -97,6 +98,7 @@ impl View<'_> {
             unchecked: self.is_unchecked(volume),
             comparison: self.comparison(volume),
             continues_on_demand: self.continues_on_demand(volume),
+            relocation: self.relocation(volume),
             ..stored_volume(volume, segments)
         };
         if !segments.is_empty() {
@@ -294,7 +296,7 @@ impl View<'_> {
             filesystem_full: report.is_some_and(|report| report.filesystem_full),
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),
             replica_limit: report.and_then(|report| report.replica_limit.clone()),
-            labels: node.labels.clone(),
+            labels: node.all_labels(),
             mode: node.mode.to_message(),
             maintenance_ms: self.maintenance(node).map_or(0, millis),
             drain: node.is_drained().then(|| drain::progress(self, node)),
@@ -522,7 +524,8 @@ pub fn quotas(state: &State) -> v1::Quotas {
     v1::Quotas {
         quotas: state.quotas().iter().map(quota).collect(),
         overcommit_percent: state.overcommit_percent(),
-        provisioned_bytes: u64::try_from(state.provisioned_copies()).unwrap_or(u64::MAX),
+        provisioned_bytes: state.provisioned_copies().values().sum::<u128>().try_into().unwrap_or(u64::MAX),
+        pools: pools::all(state, &[]),
         capacity_bytes: state.nodes().values().map(|node| node.capacity_bytes).sum(),
     }
 }

@@ -204,6 +204,7 @@ fn description(volume: &Volume) -> v1::Volume {
         publications: Vec::new(),
         successor: String::new(),
         fewest_voters,
+        relocation: volume.relocating.then(v1::Relocation::default),
         epoch: 0,
         revision: 0,
         state: 0,
@@ -217,7 +218,7 @@ fn roster<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> v1::Roste
         name: node.name.clone(),
         disk: node.disk.0.to_vec(),
         mode: node.mode.to_message(),
-        labels: node.labels.clone(),
+        labels: node.all_labels(),
     };
     v1::Roster {
         nodes: nodes.map(node).collect(),

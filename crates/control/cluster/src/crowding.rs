@@ -27,7 +27,10 @@ impl Domain {
     /// there. Otherwise the first node of a new zone would get a copy of everything.
     fn releases(self, copy: &Replica) -> bool {
         self == Self::Machine
-            || matches!(copy.reason, Reason::Degraded | Reason::Repair | Reason::Drain | Reason::Spread)
+            || matches!(
+                copy.reason,
+                Reason::Degraded | Reason::Repair | Reason::Drain | Reason::Spread | Reason::Relocation
+            )
     }
 
     /// The voter that should move to another machine or zone, and how many of those its segment is in now. Copies stay

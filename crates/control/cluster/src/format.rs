@@ -137,6 +137,8 @@ features! {
     DiskRecords = V8;
     /// A maintenance can have an owner.
     MaintenanceOwners = V8;
+    /// Storage nodes can be in pools, and the placement of a volume can be changed.
+    Pools = V8, "pools";
 }
 
 impl State {

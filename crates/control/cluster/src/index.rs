@@ -77,6 +77,8 @@ pub(crate) struct Index {
     pub(crate) shrinkable: BTreeSet<VolumeId>,
     /// Volumes with copies that should be further apart.
     pub(crate) crowded: BTreeSet<VolumeId>,
+    /// Volumes whose copies move because their placement was changed.
+    pub(crate) relocating: BTreeSet<VolumeId>,
     /// Volumes in a group of snapshots that is not ready yet.
     pub(crate) grouped: BTreeSet<VolumeId>,
     /// Tombstones.
@@ -135,6 +137,7 @@ impl Index {
             self.tended.extend(is_tended.then_some(volume.id));
             self.grouped.extend(volume.is_in_unfinished_group().then_some(volume.id));
             self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
+            self.relocating.extend(volume.relocating.then_some(volume.id));
             self.local.extend(volume.settings.placement.local.then_some(volume.id));
             self.needs.extend(volume.needs().map(|(_, snapshot)| (snapshot, volume.id)));
             let is_being_cloned = volume.snapshots.iter().any(|snapshot| snapshot.for_clone.is_some());
@@ -160,6 +163,7 @@ impl Index {
     fn remove(&mut self, volume: &Volume, revision: u64) {
         self.outlines.remove(&volume.id);
         self.crowded.remove(&volume.id);
+        self.relocating.remove(&volume.id);
         self.grouped.remove(&volume.id);
         for gateway in volume.sharers() {
             let at = self.by_gateway.entry(gateway.clone()).or_default();
@@ -228,7 +232,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     // one has to decide whether it belongs there.
     #[rustfmt::skip]
     let Volume {
-        name, size_bytes, settings, content, snapshots, salvaged, access,
+        name, size_bytes, settings, content, snapshots, salvaged, access, relocating,
         source, rollback, restores, rekeying, retained, standby, demotion, dismissed_notices, ancestors,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
         unused_since: _, rolled_back: _, reached: _, comparison: _,
@@ -240,6 +244,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
         || (restores, rekeying, ancestors) != (&after.restores, &after.rekeying, &after.ancestors)
         || (standby, demotion, dismissed_notices)
             != (&after.standby, &after.demotion, &after.dismissed_notices)
+        || *relocating != after.relocating
         || (*access == Access::Open) != (after.access == Access::Open)
         || (before.stage(), before.fewest_voters()) != (after.stage(), after.fewest_voters());
     let pairs = (0..before.segments.len().max(after.segments.len()))
@@ -272,6 +277,7 @@ impl State {
     }
 
     fn put_volume(&mut self, mut volume: Volume, before: Option<&Volume>) {
+        self.update_relocation(&mut volume);
         volume.revision = self.revision;
         self.index.place(&volume, before, self.revision);
         if !volume.deleting || volume.replicas().next().is_some() {

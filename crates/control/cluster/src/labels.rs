@@ -8,7 +8,7 @@ use std::str::FromStr;
 /// Values by key, such as `ssd=true`.
 pub type Labels = BTreeMap<String, String>;
 
-/// Where a volume's owner wants its copies. The default is anywhere.
+/// Where a volume's owner wants its copies. The default is anywhere in the default pool.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Placement {
     /// New copies go only to nodes with all these labels.
@@ -20,12 +20,13 @@ pub struct Placement {
 impl Placement {
     /// Whether a node may get a copy.
     pub fn allows(&self, node: &Node) -> bool {
-        self.on.iter().all(|(key, value)| node.labels.get(key) == Some(value))
+        (node.pool.is_empty() || node.pool == self.pool())
+            && self.on.iter().all(|(key, value)| node.label(key) == Some(value))
     }
 
     /// The first label that a node would need, as `key=value`.
     pub fn lacking(&self, node: &Node) -> Option<String> {
-        let (key, value) = self.on.iter().find(|(key, value)| node.labels.get(*key) != Some(*value))?;
+        let (key, value) = self.on.iter().find(|(key, value)| node.label(key) != Some(*value))?;
         Some(format!("{key}={value}"))
     }
 }

@@ -30,6 +30,7 @@ pub mod node;
 mod outline;
 pub mod planner;
 pub mod policy;
+mod pools;
 pub mod rebuild;
 mod recovery;
 mod refill;

@@ -63,6 +63,10 @@ pub struct Node {
     pub mode: Mode,
     /// Its labels, which volumes may ask for.
     pub labels: Labels,
+    /// Empty for the default pool. It is not among the labels, because older managers let operators set any of those.
+    pub pool: String,
+    /// The pool in its settings, likewise. The two differ if it had copies when it started with another one.
+    pub configured_pool: String,
     /// Until then, its absence is expected and does not count.
     pub maintenance_until: ClusterTime,
     /// Who has announced that; empty if they have not said.

@@ -174,8 +174,11 @@ refusals! {
         "the volumes `{prefix}*` would exceed their quota of {limit}, of which {used} are used",
         "delete volumes, or raise the quota with `quoin quota set`";
     Overcommitted { percent: u32 } = Precondition, "overcommitted",
-        "the provisioned size, including copies, would exceed {percent} % of all disks",
+        "the provisioned size, including copies, would exceed {percent} % of all disks in the pool",
         "delete volumes, add disks, or raise the limit with `quoin quota overcommit`";
+    OtherPool { node: String, pool: String } = Precondition, "other_pool",
+        "storage node {node} is not in the volume's pool, {pool}",
+        "choose another node, or move the whole volume with `quoin volume set --pool`";
     NodeUnknown(node: NodeId) = NotFound, "node_unknown",
         "there is no storage node {node}",
         "the storage node must register first";

@@ -45,6 +45,8 @@ pub enum Reason {
     Degraded,
     /// The copy that it has replaced shared a machine or zone with another one.
     Spread,
+    /// Its volume's placement was changed.
+    Relocation,
 }
 
 impl Reason {

@@ -32,6 +32,11 @@ impl Space {
         self.free_bytes.checked_sub(bytes).is_some_and(|left| left >= spare)
     }
 
+    /// How much the managers may add.
+    pub fn room_bytes(self, need: Need) -> u64 {
+        self.free_bytes.saturating_sub(self.spare_bytes(need).max(FULL_BELOW_BYTES))
+    }
+
     /// Whether writes to new places wait or fail.
     pub fn is_full(self) -> bool {
         self.free_bytes < FULL_BELOW_BYTES

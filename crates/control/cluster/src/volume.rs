@@ -142,6 +142,8 @@ pub struct Volume {
     /// Whether the last attachment ended without confirming that every replica is complete, so that a steward has to
     /// check.
     pub dirty: bool,
+    /// Whether its placement was changed, and some copies still have to move.
+    pub relocating: bool,
     /// A steward's epoch with a snapshot for a policy or a clone, if nothing can have changed the volume's data since.
     pub unused_since: Option<Epoch>,
     /// Its last salvage that may have lost writes.

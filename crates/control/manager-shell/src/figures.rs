@@ -118,8 +118,15 @@ fn encode_space(shared: &Shared, encoder: &mut DescriptorEncoder<'_>) -> fmt::Re
     for (state, bytes) in space.parts() {
         gauge(bytes).encode(family.encode_family(&[("state", state)])?)?;
     }
+    let help = "The capacity of a pool's disks: used, free, reserved or offline";
+    let mut family = encoder.encode_descriptor("pool_space_bytes", help, None, MetricType::Gauge)?;
+    for pool in nodes.iter().map(|node| node.pool()).collect::<BTreeSet<_>>() {
+        for (state, bytes) in ClusterSpace::of(nodes.iter().filter(|node| node.pool() == pool)).parts() {
+            gauge(bytes).encode(family.encode_family(&[("pool", pool), ("state", state)])?)?;
+        }
+    }
     let help = "What the copies of all volumes would take if they were full";
-    let bytes = u64::try_from(shared.state().provisioned_copies()).unwrap_or(u64::MAX);
+    let bytes = u64::try_from(shared.state().provisioned_copies().values().sum::<u128>()).unwrap_or(u64::MAX);
     gauge(bytes).encode(encoder.encode_descriptor("provisioned_bytes", help, None, MetricType::Gauge)?)
 }
 

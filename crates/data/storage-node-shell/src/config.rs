@@ -18,6 +18,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The `host:port` at which gateways and peers reach the data plane; `None` for `listen`.
     pub advertise: Option<String>,
+    /// Instead of `advertise`: they reach it at this machine's address in this network.
+    pub advertise_network: Option<ipnet::IpNet>,
     /// The address of `/healthz`, `/readyz` and `/metrics`.
     pub admin_listen: SocketAddr,
     /// The cluster managers, each as `host:port`.
@@ -26,6 +28,8 @@ pub struct Config {
     pub membership: Membership,
     /// The failure domain above the machine.
     pub zone: String,
+    /// Its pool, unless that is the default one.
+    pub pool: Option<String>,
     /// The name of its machine; `None` for the boot id of the running kernel.
     pub machine: Option<String>,
     /// How much of the disk may be used; `None` for the filesystem's free space at the first start.

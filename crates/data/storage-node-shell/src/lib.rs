@@ -1,6 +1,7 @@
 //! Runs a storage node: the sockets, timers and threads around the [`Node`] of `quoin_storage_node`. One thread owns
 //! the node and all its sockets, and a few others wait for the disk.
 
+mod address;
 mod budget;
 mod cataloguer;
 mod config;
@@ -69,6 +70,11 @@ pub enum RunError {
     /// The cluster managers refuse this node.
     #[error("the cluster manager refuses this storage node: {0}")]
     Refused(String),
+    /// It is not clear which address to announce.
+    #[error(
+        "this machine has several addresses in `advertise_network`: {0}; name a smaller network, or set `advertise` instead"
+    )]
+    SeveralAddresses(String),
     /// No address of a cluster manager is usable.
     #[error(transparent)]
     Managers(#[from] quoin_rpc::AddressError),
@@ -137,8 +143,6 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     let listener = TcpListener::bind(config.listen)
         .await
         .map_err(RunError::io(format!("cannot serve the data plane on {}", config.listen)))?;
-    let address = data_address(&config, &listener)?;
-    let local = listen_locally(&config, &address);
     let busy_poll = BusyPoll::new(config.busy_poll);
     let loans = Loans::default();
     let budget = Budget::new(Resources::of_this_process(), config.journal_files);
@@ -151,8 +155,13 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         metrics.ready(client.clone()),
         stopping.clone(),
     ));
-    let started = tokio::select! {
-        started = start::start(&config, &address, &budget, &client) => started?,
+    let starting = async {
+        let address = address::find(&config, &listener).await?;
+        let local = listen_locally(&config, &address);
+        Ok::<_, RunError>((start::start(&config, &address, &budget, &client).await?, local))
+    };
+    let (started, local) = tokio::select! {
+        started = starting => started?,
         () = asked_to_stop.cancelled() => return Ok(()),
         failed = admin => return Err(admin_failed(failed)),
     };
@@ -226,12 +235,6 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     let node = shell.node.borrow_mut().take();
     node.map_or(Ok(()), Node::shutdown)?;
     Ok(())
-}
-
-/// The address at which the cluster reaches this node.
-fn data_address(config: &Config, listener: &TcpListener) -> Result<String, RunError> {
-    let listen = listener.local_addr().map_err(RunError::io("the data plane's address"))?;
-    Ok(config.advertise.clone().unwrap_or_else(|| listen.to_string()))
 }
 
 /// Opens the Unix socket for processes of this machine. Without it, they use TCP.

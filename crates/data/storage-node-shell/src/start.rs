@@ -197,6 +197,7 @@ fn registration(
         machine: clock::machine(config.machine.as_deref()),
         host: quoin_service::host::name(),
         zone: config.zone.clone(),
+        pool: config.pool.clone().unwrap_or_default(),
         version: quoin_service::build::version(),
         instance: instance.as_bytes().to_vec(),
         replica_limit: Some(budget.replicas.clone()),
@@ -229,6 +230,10 @@ pub(super) async fn register(
             .agent(async |mut client| Ok(client.register_node(request.clone()).await?.into_inner()))
             .await
         {
+            // Its first request only asks, so older managers have not recorded the node without its pool.
+            Ok(reply) if !request.pool.is_empty() && !reply.knows_pools => {
+                return Err(RunError::Refused("it is too old for `pool`; upgrade all managers first".into()));
+            }
             Ok(reply) => return Ok(reply),
             Err(status) if is_unreachable(&status) => {
                 if !has_warned {

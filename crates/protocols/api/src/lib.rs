@@ -10,6 +10,7 @@ mod freeze;
 mod history;
 pub mod measured;
 pub mod packed;
+pub mod pools;
 mod publications;
 mod trust;
 pub mod usage;

@@ -66,7 +66,7 @@ impl Node {
 
 impl ClusterSpace {
     /// The space of these storage nodes together.
-    pub fn of(nodes: &[Node]) -> Self {
+    pub fn of<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Self {
         let mut all = Self::default();
         for node in nodes {
             let Some(used) = node.reported_used_bytes().filter(|_| node.health() == NodeHealth::Online)

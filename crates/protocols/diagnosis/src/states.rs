@@ -207,6 +207,7 @@ pub const fn replica_reason(reason: ReplicaReason) -> &'static str {
         ReplicaReason::Salvaged => "salvaged",
         ReplicaReason::Degraded => "degraded",
         ReplicaReason::Spread => "spread",
+        ReplicaReason::Relocation => "relocation",
     }
 }
 

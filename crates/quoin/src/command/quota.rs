@@ -78,10 +78,20 @@ fn render(quotas: &Quotas) -> String {
     let rows = quotas.quotas.iter().map(row).collect();
     let limit =
         quotas.overcommit_percent.map_or("no limit".to_owned(), |percent| format!("limit {percent} %"));
-    let share = quotas.provisioned_bytes.saturating_mul(100) / quotas.capacity_bytes.max(1);
-    let (provisioned, capacity) = (Size(quotas.provisioned_bytes), Size(quotas.capacity_bytes));
+    let line = |place: &str, provisioned: u64, capacity: u64| {
+        let share = provisioned.saturating_mul(100) / capacity.max(1);
+        let (provisioned, capacity) = (Size(provisioned), Size(capacity));
+        format!("provisioned{place}, including copies: {provisioned} of {capacity} ({share} %, {limit})\n")
+    };
+    let lines: String = match quotas.pools.as_slice() {
+        [] | [_] => line("", quotas.provisioned_bytes, quotas.capacity_bytes),
+        pools => pools
+            .iter()
+            .map(|pool| line(&format!(" in pool {}", pool.name), pool.provisioned_bytes, pool.capacity_bytes))
+            .collect(),
+    };
     let table = table::table(&["PREFIX", "PROVISIONED", "QUOTA"], rows, 0, "there are no quotas");
-    format!("{table}\nprovisioned, including copies: {provisioned} of {capacity} ({share} %, {limit})\n")
+    format!("{table}\n{lines}")
 }
 
 fn json(quotas: &Quotas) -> serde_json::Value {

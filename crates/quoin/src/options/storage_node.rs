@@ -2,13 +2,15 @@
 
 use super::manager::heartbeat;
 use super::value::{
-    CongestionControl, HostPort, List, LogFilter, MachineName, MemberName, Name, is_wildcard,
+    CongestionControl, HostPort, List, LogFilter, MachineName, MemberName, Name, PoolName, is_wildcard,
 };
 use super::{Logging, Settings, busy_poll, membership, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::rate::Rate;
 use crate::units::size::Size;
+use ipnet::IpNet;
+use quoin_api::pools;
 use quoin_service::logging::LogFormat;
 use quoin_storage_node::node::{CHECKPOINT_INTERVAL, Limits};
 use quoin_storage_node_shell::Config;
@@ -27,6 +29,8 @@ options! { StorageNodeOptions, StorageNodeSettings {
     listen: SocketAddr = "QUOIN_LISTEN", "IP:PORT", default "127.0.0.1:7410";
     /// Where gateways and other nodes reach the data plane, if not at `listen`
     advertise: HostPort = "QUOIN_ADVERTISE", "HOST:PORT";
+    /// Instead of `advertise`: they reach it at this machine's address in this network, for example 198.51.100.0/24
+    advertise_network: IpNet = "QUOIN_ADVERTISE_NETWORK", "NETWORK";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7411";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
@@ -39,6 +43,8 @@ options! { StorageNodeOptions, StorageNodeSettings {
     identity: PathBuf = "QUOIN_IDENTITY", "FILE";
     /// The failure domain above the machine: a rack, a room, a site
     zone: Name = "QUOIN_ZONE", "NAME", default "default";
+    /// The pool of its disk, for example hdd. It takes only the volumes that ask for that pool
+    pool: PoolName = "QUOIN_POOL", "NAME", default "default";
     /// The machine that this node is on, so that copies are placed on different machines [default: the id of its running kernel]
     machine: MachineName = "QUOIN_MACHINE", "NAME";
     /// How much of the disk may be used [default: most of what is free on its filesystem at the first start]
@@ -86,6 +92,7 @@ impl Settings for StorageNodeSettings {
             data_dir: self.data_dir.get()?,
             listen: self.listen.get()?,
             advertise: self.advertised()?,
+            advertise_network: self.network()?,
             admin_listen: self.admin_listen.get()?,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
             membership: membership::resolve(
@@ -93,6 +100,7 @@ impl Settings for StorageNodeSettings {
                 Some(&self.data_dir.get()?),
             )?,
             zone: self.zone.get()?.0,
+            pool: Some(self.pool.get()?.0).filter(|pool| pool != pools::DEFAULT),
             machine: self.machine.optional()?.map(|name| name.0),
             capacity_bytes: match self.capacity.optional()? {
                 Some(_) => Some(self.capacity.get_if(is_capacity, "a disk holds at least 64MiB")?.0),
@@ -145,6 +153,28 @@ impl StorageNodeSettings {
         })
     }
 
+    fn network(&self) -> Result<Option<IpNet>, Failure> {
+        let Some(network) = self.advertise_network.optional()? else { return Ok(None) };
+        let listen = self.listen.get()?;
+        let (is_link_local, wildcard) = match network {
+            IpNet::V4(network) => (network.addr().is_link_local(), "0.0.0.0"),
+            IpNet::V6(network) => (network.addr().is_unicast_link_local(), "[::]"),
+        };
+        let (why, hint) = if self.advertise.optional()?.is_some() {
+            ("`advertise` is set, too", "leave one of them out".to_owned())
+        } else if is_link_local {
+            ("link-local addresses cannot be advertised", "give the link a private network".to_owned())
+        } else if !listen.ip().is_unspecified() || (listen.is_ipv4() && network.addr().is_ipv6()) {
+            (
+                "the node does not listen on all its addresses",
+                format!("set `listen` to {wildcard}:{}", listen.port()),
+            )
+        } else {
+            return Ok(Some(network));
+        };
+        Err(self.advertise_network.refusal(why).hint(hint))
+    }
+
     /// The address that others are told. One that means "every interface" would be useless to them.
     fn advertised(&self) -> Result<Option<String>, Failure> {
         let advertise = self.advertise.optional()?.map(|address| address.0);
@@ -154,7 +184,10 @@ impl StorageNodeSettings {
                 .refusal("a wildcard address cannot be advertised")
                 .hint("write the HOST:PORT where gateways reach this node"));
         }
-        if advertise.is_none() && self.listen.get()?.ip().is_unspecified() {
+        if advertise.is_none()
+            && self.advertise_network.optional()?.is_none()
+            && self.listen.get()?.ip().is_unspecified()
+        {
             return Err(self
                 .listen
                 .refusal("a wildcard address does not tell others where to reach this node")

@@ -38,6 +38,8 @@ values! {
     Rate: "write for example 200MiB/s or 1Gbit/s",
     Period: "write for example 500ms or 2s",
     SocketAddr: "write an IP address and a port, for example 127.0.0.1:7400 or [::]:7400",
+    ipnet::IpNet: "write for example 198.51.100.0/24 or 2001:db8::/64",
+    PoolName: "write for example hdd",
     LogFormat: "write text or json",
     ListenAddress: "write for example tcp://127.0.0.1:10809, unix:///run/quoin/nbd.sock or iscsi://127.0.0.1:3260",
 }
@@ -171,6 +173,17 @@ impl Value for MemberName {
     fn read(text: &str) -> Result<Self, String> {
         rules::check_member_name(text, "a node or gateway").map_err(|refusal| refusal.hint().to_owned())?;
         Ok(Self(text.to_owned()))
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct PoolName(pub(crate) String);
+
+impl FromStr for PoolName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        quoin_api::pools::check_name(text).map(|()| Self(text.to_owned()))
     }
 }
 

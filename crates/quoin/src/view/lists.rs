@@ -31,11 +31,12 @@ pub(crate) fn machines(machines: &[v1::Machine], paint: Paint, indent: usize) ->
 
 /// A table of storage nodes.
 pub(crate) fn nodes(nodes: &[v1::Node], paint: Paint, indent: usize) -> String {
+    let has_pools = nodes.iter().any(|node| node.pool() != quoin_api::pools::DEFAULT);
     let rows = nodes
         .iter()
         .map(|node| {
             let used = words::node_space(node);
-            vec![
+            let mut row = vec![
                 node.id.to_string(),
                 node.name.clone(),
                 node_health(node, paint),
@@ -44,15 +45,27 @@ pub(crate) fn nodes(nodes: &[v1::Node], paint: Paint, indent: usize) -> String {
                 node.zone.clone(),
                 node.data_address.clone(),
                 words::build(&node.version),
-            ]
+            ];
+            row.extend(has_pools.then(|| node.pool().to_owned()));
+            row
         })
         .collect();
-    table(
-        &["ID", "NAME", "HEALTH", "COPIES", "USED", "ZONE", "ADDRESS", "VERSION"],
-        rows,
-        indent,
-        "no storage node has registered yet: `quoin disk add DEVICE` starts one",
-    )
+    let mut heading = vec!["ID", "NAME", "HEALTH", "COPIES", "USED", "ZONE", "ADDRESS", "VERSION"];
+    heading.extend(has_pools.then_some("POOL"));
+    table(&heading, rows, indent, "no storage node has registered yet: `quoin disk add DEVICE` starts one")
+}
+
+/// A table of pools.
+pub(crate) fn pools(pools: &[v1::Pool], indent: usize) -> String {
+    let row = |pool: &v1::Pool| {
+        let mut row = vec![pool.name.clone(), pool.machines.to_string(), pool.nodes.to_string()];
+        row.extend(
+            [pool.used_bytes, pool.free_bytes, pool.provisioned_bytes].map(|bytes| Size(bytes).to_string()),
+        );
+        row
+    };
+    let heading = ["NAME", "MACHINES", "DISKS", "USED", "FREE", "PROVISIONED"];
+    table(&heading, pools.iter().map(row).collect(), indent, "there are no pools")
 }
 
 /// A table of cluster managers.

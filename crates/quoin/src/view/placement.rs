@@ -1,7 +1,7 @@
 //! Why the copies of a volume are where they are: what made the managers place them, and which rules they meet now.
 
 use super::{table, words};
-use quoin_api::v1::{Node, Replica, ReplicaReason, ReplicaState, Segment, Volume};
+use quoin_api::v1::{Node, Relocation, Replica, ReplicaReason, ReplicaState, Segment, Volume};
 use std::collections::BTreeMap;
 
 /// Labels as they are written on the command line.
@@ -12,9 +12,24 @@ pub(crate) fn labels(labels: &BTreeMap<String, String>) -> String {
 
 /// The volume's placement constraints, as fields of `volume show`.
 pub(crate) fn constraints(volume: &Volume, nodes: &[Node]) -> Vec<(&'static str, String)> {
-    let Some(placement) = &volume.placement else { return Vec::new() };
-    let on = (!placement.on.is_empty()).then(|| ("only on", labels(&placement.on)));
-    on.into_iter().chain(placement.local.then(|| ("local copy", local(volume, nodes)))).collect()
+    let mut placement = volume.placement.clone().unwrap_or_default();
+    let fields = [
+        placement.on.remove(quoin_api::pools::LABEL).map(|pool| ("pool", pool)),
+        (!placement.on.is_empty()).then(|| ("only on", labels(&placement.on))),
+        volume.relocation.as_ref().map(|left| ("moving", moving(left))),
+        placement.local.then(|| ("local copy", local(volume, nodes))),
+    ];
+    fields.into_iter().flatten().collect()
+}
+
+/// How far a volume is on the way to its new placement.
+pub(crate) fn moving(left: &Relocation) -> String {
+    let copies = words::count(left.copies as usize, "copy is", "copies are");
+    if left.obstacle.is_empty() {
+        format!("{copies} left")
+    } else {
+        format!("{copies} left; {}", left.obstacle)
+    }
 }
 
 fn local(volume: &Volume, nodes: &[Node]) -> String {
@@ -86,10 +101,14 @@ fn why(volume: &Volume, copy: &Replica, node: &Node, others: &[&Node]) -> String
         ReplicaReason::Salvaged => "the best copy left when the volume was salvaged",
         ReplicaReason::Degraded => "chosen while other storage nodes were away",
         ReplicaReason::Spread => "moved here to be apart from the other copies",
+        ReplicaReason::Relocation => "moved here when the volume's placement was changed",
     };
     let mut parts = vec![origin.to_owned(), apart(node, others)];
-    for (key, value) in volume.placement.iter().flat_map(|placement| &placement.on) {
-        let has = if node.labels.get(key) == Some(value) { "has" } else { "no longer has" };
+    parts.extend((node.pool() != volume.pool()).then(|| format!("still in pool {}", node.pool())));
+    let lacks = if volume.relocation.is_some() { "lacks" } else { "no longer has" };
+    let wanted = volume.placement.iter().flat_map(|placement| &placement.on);
+    for (key, value) in wanted.filter(|(key, _)| *key != quoin_api::pools::LABEL) {
+        let has = if node.labels.get(key) == Some(value) { "has" } else { lacks };
         parts.push(format!("{has} {key}={value}"));
     }
     if !node.machine.is_empty() && used_on(volume) == Some(&node.machine) {

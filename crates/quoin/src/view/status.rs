@@ -31,6 +31,9 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
     let nodes =
         shortened(&status.nodes, is_troubled, "quoin node list", |nodes| lists::nodes(nodes, paint, 2));
     push_section(&mut text, paint, "storage nodes", &summary, &nodes);
+    if status.pools.len() > 1 {
+        push_section(&mut text, paint, "pools", "", &lists::pools(&status.pools, 2));
+    }
     let online = status.gateways.iter().filter(|gateway| gateway.online).count();
     let listed = shortened(
         &status.gateways,

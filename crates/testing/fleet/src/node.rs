@@ -150,6 +150,11 @@ impl Node {
         name.clone_into(&mut self.who.machine);
     }
 
+    /// Sets the pool that it names at its next start.
+    pub fn set_pool(&mut self, name: &str) {
+        name.clone_into(&mut self.who.pool);
+    }
+
     /// Gives its disk another size for its next start.
     pub fn set_capacity(&mut self, bytes: u64) {
         self.who.capacity_bytes = bytes;
@@ -261,6 +266,7 @@ impl Node {
             start_count,
             data_address,
             zone,
+            pool,
             capacity_bytes,
             machine,
             ..
@@ -273,6 +279,7 @@ impl Node {
             start_count,
             data_address,
             zone,
+            pool,
             capacity_bytes,
             machine,
             knows_readers: self.knows_readers,

@@ -121,6 +121,8 @@ pub(crate) enum Kind {
     CutMover,
     /// The bucket refuses all calls.
     BucketAway,
+    /// The operator moves a volume to the other pool, even if it has not arrived in the first one.
+    ChangePool,
 }
 
 impl Kind {
@@ -136,6 +138,7 @@ impl Kind {
             Kind::TakeOver
                 | Kind::AttachRace
                 | Kind::Reconfigure
+                | Kind::ChangePool
                 | Kind::Snapshot
                 | Kind::ReadSnapshot
                 | Kind::Resize
@@ -344,6 +347,7 @@ impl World {
             Kind::LoseAllManagers => self.lose_all_managers(time),
             Kind::SetBackManager => self.set_back_manager(manager, time),
             Kind::Reconfigure => self.reconfigure(volume),
+            Kind::ChangePool => self.change_pool(volume),
             Kind::Snapshot => self.snapshot(volume),
             Kind::Group => self.group(volume),
             Kind::Policy => self.set_policy(),

@@ -352,6 +352,7 @@ fn nothing_is_pending(world: &World) -> bool {
         let ready = |replica: &Replica| replica.state == ReplicaState::Ready;
         let all_ready = volume.replicas().all(|(.., replica)| ready(replica));
         !volume.is_changing()
+            && !volume.relocating
             && !volume.has_outdated()
             && !volume.is_taking()
             && !volume.is_being_compared()

@@ -206,6 +206,11 @@ impl Scenario {
             && self.weights.iter().all(|(kind, _)| *kind == Kind::TroubleOne || hits_backups(*kind))
     }
 
+    /// Whether volumes move between pools.
+    pub(crate) fn has_pools(&self) -> bool {
+        self.weights.iter().any(|(kind, _)| *kind == Kind::ChangePool)
+    }
+
     /// Whether bits may flip. Then every disk is scrubbed.
     pub(crate) fn has_rot(&self) -> bool {
         self.weights.iter().any(|(kind, _)| *kind == Kind::Rot)

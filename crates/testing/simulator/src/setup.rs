@@ -109,10 +109,15 @@ impl BackupSetup {
     }
 }
 
+/// If there are pools, the storage nodes are dealt out to these.
+pub(crate) const POOLS: [&str; 2] = [quoin_api::pools::DEFAULT, "hdd"];
+
 /// The cluster, the load and the faults of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
     pub(crate) nodes: usize,
+    /// How many of the [`POOLS`] there are.
+    pub(crate) pools: usize,
     pub(crate) gateways: usize,
     /// The most shards of each gateway.
     pub(crate) shards_max: usize,
@@ -243,11 +248,13 @@ impl Setup {
         let random = &mut Random::split(seed, 1);
         let more = &mut Random::split(seed, 40);
         let replicas = random.pick(scenario.replicas());
-        let nodes = replicas.max(2) + random.index(2) + scenario.spares();
+        let pools = if scenario.has_pools() { POOLS.len() } else { 1 };
+        let nodes = pools * replicas.max(2) + random.index(2) + scenario.spares();
         let count = random.pick(scenario.volumes());
         let gateways = 2 + random.index(2);
         let setup = Self {
             nodes,
+            pools,
             gateways: if scenario.has(Feature::OneGateway) { 1 } else { gateways },
             shards_max: Random::split(seed, 20).pick(&[1, 2, 2, 3]),
             local_gateways: random.permille(300) && !scenario.troubles_one(),

@@ -104,7 +104,7 @@ impl Repair {
     }
 
     /// Aborts replacements that are no longer needed: the storage node is back and its copy is in sync before the new
-    /// one, or the node is no longer being drained.
+    /// one, the node is no longer being drained, or the volume's placement was changed again.
     fn abort_unneeded(&mut self, view: View<'_>) -> Vec<Command> {
         let (now, mut commands) = (view.now(), Vec::new());
         self.begun.retain(|_, begun| now.since(begun.active_at) < view.live.interval() * AGAIN_AFTER);
@@ -121,8 +121,10 @@ impl Repair {
                         && report.is_some_and(|report| report.in_sync(copy))
                 };
                 let replaces = matches!(reason, Reason::Repair | Reason::Drain) && !change.remove.is_empty();
-                if replaces && segment.voters().filter(|voter| change.remove.contains(&voter.id)).all(is_good)
-                {
+                let mut leaving = segment.voters().filter(|voter| change.remove.contains(&voter.id));
+                let is_reversed = reason == Reason::Relocation
+                    && segment.learners().any(|learner| view.state.is_misplaced(volume, learner));
+                if is_reversed || (replaces && leaving.all(is_good)) {
                     unneeded.push(at);
                 }
             }

@@ -7,6 +7,7 @@ use crate::view::View;
 use crate::view::excluded::{first_few, near_limit};
 use quoin_api::v1;
 use quoin_cluster::{Mode, Node};
+use std::collections::BTreeMap;
 
 /// How many copies of a failing disk are looked at to choose the advice.
 const COPIES_SAMPLED: usize = 64;
@@ -47,9 +48,10 @@ fn has_spare(view: &View<'_>, node: &Node) -> bool {
     let nodes = view.state.nodes();
     let is_fit =
         |other: &&Node| other.mode == Mode::Open && other.health.is_online() && !other.disk_record.is_failing;
-    view.state.needed_on(node.id).take(COPIES_SAMPLED).all(|(_, segment, _)| {
+    view.state.needed_on(node.id).take(COPIES_SAMPLED).all(|(id, segment, _)| {
+        let placement = &view.state.volumes()[&id.volume].settings.placement;
         let staying = || segment.voters().filter(|copy| copy.node != node.id);
-        nodes.values().filter(is_fit).any(|other| {
+        nodes.values().filter(is_fit).filter(|other| placement.allows(other)).any(|other| {
             // A disk beside the failing one brings the copies no closer together than they are.
             let is_beside = other.machine() == node.machine();
             staying().all(|copy| {
@@ -114,6 +116,26 @@ pub(super) fn filling(view: &View<'_>) -> impl Iterator<Item = Problem> {
         let text = format!("{what}: {}; add storage nodes, or delete what is not needed", first_few(&named));
         (!named.is_empty()).then_some((Rank::Notable, text.into()))
     })
+}
+
+/// The nodes of a machine that have been promised the same space. The disk of one is perhaps not mounted.
+pub(super) fn sharing(view: &View<'_>) -> Vec<Problem> {
+    let mut filesystems = BTreeMap::<_, Vec<String>>::new();
+    for node in view.state.nodes().values().filter(|node| node.health.is_online()) {
+        let report = view.live.node_report(node).filter(|report| report.unbacked_bytes > 0);
+        if let Some(filesystem) = report.and_then(|report| report.filesystem.as_ref()) {
+            filesystems.entry((node.machine(), &filesystem.id)).or_default().push(node.name.clone());
+        }
+    }
+    let problem = |names: &Vec<String>| {
+        let text = format!(
+            "storage nodes {} share a filesystem that is smaller than their capacities; check that their disks are \
+             mounted, or lower `capacity`",
+            first_few(names)
+        );
+        (Rank::Notable, text.into())
+    };
+    filesystems.values().filter(|names| names.len() > 1).map(problem).collect()
 }
 
 /// One line about all nodes that cannot hold another copy, however much space they have.

@@ -3,10 +3,10 @@
 use super::{Finding, Problem, Rank, Subject, disks, in_words};
 use crate::live::NodeReport;
 use crate::remark::Remark;
-use crate::view::View;
+use crate::view::{View, pools};
 use quoin_api::v1;
-use quoin_cluster::Node;
 use quoin_cluster::planner::repair::{Obstacle, Outlook};
+use quoin_cluster::{Node, State};
 
 pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     let of = |node: &Node| {
@@ -29,7 +29,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
                     format!("; {}", crate::view::drain::may_have_lost_blocks(volume)).into(),
                 ),
                 _ if view.is_long_gone(node) => outlook_of_lost_disk(view, node),
-                planned => outlook(&node.name, planned),
+                planned => outlook(view.state, node, planned),
             };
             let (name, address, detail) = (&node.name, &node.data_address, &message.detail);
             let expected = view.maintenance(node).map_or(String::new(), |left| {
@@ -118,7 +118,7 @@ fn closed(node: &v1::Node, is_paused: bool) -> Option<Remark> {
 /// and all volumes can do without it.
 fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
     let planned = view.duties.repair.outlook(node.id);
-    let (rank, remark) = outlook(&node.name, planned);
+    let (rank, remark) = outlook(view.state, node, planned);
     if planned != Some(Outlook::NoRoom)
         || view.may_keep_disk(node)
         || !crate::view::drain::is_dispensable(view, node)
@@ -131,7 +131,8 @@ fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
 
 /// What happens to an absent node's copies, in words that follow the reason of its absence. A lost node that nobody
 /// needs is no danger.
-pub(super) fn outlook(name: &str, outlook: Option<Outlook>) -> Problem {
+pub(super) fn outlook(state: &State, node: &Node, outlook: Option<Outlook>) -> Problem {
+    let name = &node.name;
     let remark: Remark = match outlook {
         None => return (Rank::Endangered, Remark::default()),
         Some(Outlook::Empty) => {
@@ -157,7 +158,12 @@ pub(super) fn outlook(name: &str, outlook: Option<Outlook>) -> Problem {
         Some(Outlook::NoMajority) => {
             "some of its copies cannot be rebuilt, because too few other copies work".into()
         }
-        Some(Outlook::NoRoom) => "no other machine can take its copies".into(),
+        Some(Outlook::NoRoom) => {
+            // Its volumes may be on their way to another pool.
+            let volume = state.needed_on(node.id).next().map(|(id, ..)| &state.volumes()[&id.volume]);
+            let pool = volume.map_or(node.pool(), |volume| volume.settings.placement.pool());
+            format!("no other machine{} can take its copies", pools::within(state, pool)).into()
+        }
     };
     (Rank::Endangered, remark.prefixed("; "))
 }
@@ -169,7 +175,8 @@ mod tests {
 
     #[test]
     fn only_a_lost_node_that_nobody_needs_is_no_danger() {
-        let told = |told| outlook("node-2", Some(told));
+        let node = Node { name: "node-2".into(), ..Node::default() };
+        let told = |told| outlook(&State::default(), &node, Some(told));
         let (rank, Remark { text, command, .. }) = told(Outlook::Empty);
         assert_eq!(command, "quoin node remove node-2");
         assert!(rank == Rank::Notable && text.contains("`quoin node remove node-2`"), "{text}");
@@ -182,7 +189,7 @@ mod tests {
             let (rank, Remark { text, .. }) = told(told_of);
             assert!(rank == Rank::Endangered && text.contains(words), "{text}");
         }
-        assert_eq!(outlook("node-2", None), (Rank::Endangered, Remark::default()));
+        assert_eq!(outlook(&State::default(), &node, None), (Rank::Endangered, Remark::default()));
     }
 
     #[test]

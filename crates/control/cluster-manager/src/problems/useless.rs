@@ -27,7 +27,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
         let (rank, remark) = match (worst.get(&node.id), view.duties.repair.outlook_while_working(node.id)) {
             (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, node, *count, trouble)),
             (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being rebuilt".into()),
-            (None, blocked @ Some(_)) => (Rank::Endangered, outlook(&node.name, blocked).1.prefixed("it has lost copies")),
+            (None, blocked @ Some(_)) => (Rank::Endangered, outlook(view.state, node, blocked).1.prefixed("it has lost copies")),
             (None, None) => {
                 let setback = view.duties.setbacks.on(node.id)?;
                 let text = format!(
@@ -48,8 +48,11 @@ fn troubled(view: &View<'_>, node: &Node, count: usize, trouble: &Trouble) -> Re
     let (volume, time) = (volume(view, trouble.segment.volume), in_words(trouble.idle));
     let left = trouble.limit.saturating_sub(trouble.idle);
     let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
-        (true, true) => ("copy", outlook(&node.name, view.duties.repair.outlook(node.id)).1),
-        (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left)).into()),
+        (true, true) => ("copy", outlook(view.state, node, view.duties.repair.outlook(node.id)).1),
+        (true, false) => (
+            "copy",
+            format!("; it will be replaced in {} if another disk can take it", in_words(left)).into(),
+        ),
         (false, _) => ("new copy", format!("; it will be cancelled in {}", in_words(left)).into()),
     };
     let others = if count > 1 { format!(", like {} more of its copies", count - 1) } else { String::new() };

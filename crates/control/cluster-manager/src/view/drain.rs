@@ -4,7 +4,9 @@ use crate::view::{View, excluded};
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Obstacle;
 use quoin_cluster::{Node, Placement, Replica, Segment, Volume};
-use quoin_types::{SegmentId, VolumeId};
+use quoin_types::{NodeId, SegmentId, VolumeId};
+
+pub(super) const IN_OUTAGE: &str = "no copies are moved while so many machines are silent";
 
 /// How many copies are left on a node that is drained, and why they cannot leave.
 pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
@@ -26,7 +28,7 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
     );
     reasons.extend(kept.first().map(|volume| may_have_lost_blocks(volume)));
     if node.health.is_online() && view.duties.repair.outage().is_some() {
-        reasons.push("no copies are moved while so many machines are silent".to_owned());
+        reasons.push(IN_OUTAGE.to_owned());
     }
     v1::NodeDrain {
         copies: u32::try_from(copies).unwrap_or(u32::MAX),
@@ -96,8 +98,22 @@ fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume
         1 => (format!("1 copy (of volume {volume})"), "it"),
         more => (format!("{more} copies (of volume {volume}, for example)"), "them"),
     };
-    let why = match obstacle {
-        Obstacle::NoRoom => format!("no other machine can take {them}{}", closed(view, node, &placement)),
+    format!("{copies}: {}", in_words(view, obstacle, &placement, Some(node.id), them))
+}
+
+/// Why copies cannot move, from a `drained` node or from any.
+pub(super) fn in_words(
+    view: &View<'_>,
+    obstacle: Obstacle,
+    placement: &Placement,
+    drained: Option<NodeId>,
+    them: &str,
+) -> String {
+    match obstacle {
+        Obstacle::NoRoom => {
+            let pool = super::pools::within(view.state, placement.pool());
+            format!("no other machine{pool} can take {them}{}", closed(view, drained, placement))
+        }
         Obstacle::Paused => {
             "a new copy did not work, and will be tried again later; see `quoin events`".to_owned()
         }
@@ -106,13 +122,12 @@ fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume
         Obstacle::OthersMissing => {
             "another copy of the same data is missing, and must be rebuilt first".to_owned()
         }
-    };
-    format!("{copies}: {why}")
+    }
 }
 
 /// The other nodes that could take copies if something were different.
-fn closed(view: &View<'_>, drained: &Node, placement: &Placement) -> String {
+fn closed(view: &View<'_>, drained: Option<NodeId>, placement: &Placement) -> String {
     excluded::listed(view, placement, |node| {
-        excluded::why_not_moved(view, node, placement).filter(|_| node.id != drained.id)
+        excluded::why_not_moved(view, node, placement).filter(|_| Some(node.id) != drained)
     })
 }

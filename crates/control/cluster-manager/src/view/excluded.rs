@@ -2,7 +2,7 @@
 
 use crate::live::{NodeReport, Presence};
 use crate::refused::Refused;
-use crate::view::View;
+use crate::view::{View, pools};
 use quoin_api::v1::ReplicaLimit;
 use quoin_cluster::{Mode, Node, Placement, Refusal};
 use quoin_types::limits::SEGMENTS_MAX;
@@ -18,16 +18,35 @@ pub(crate) fn explain(view: &View<'_>, refusal: Refusal, placement: &Placement) 
     );
     let is_beyond_limits = refusal == Refusal::TooManyCopies;
     let mut refused = Refused::from(refusal);
+    if lacks_nodes && let Err(unknown) = check_pool(view, placement) {
+        return Refused { code: refused.code, ..unknown };
+    }
     if lacks_nodes || is_beyond_limits {
+        if lacks_nodes {
+            refused.message += &pools::within(view.state, placement.pool());
+        }
         refused.message += &listed(view, placement, |node| {
             let near_limit = || near_limit(view, node, SEGMENTS_MAX).filter(|_| is_beyond_limits);
             why(view, node, placement).or_else(near_limit)
         });
-        if !placement.on.is_empty() {
+        if view.state.has_pools() {
+            refused.hint += &format!("; or {}", pools::choice(view.state));
+        }
+        if placement.on.keys().any(|key| key != quoin_api::pools::LABEL) {
             refused.hint += "; `quoin node label` sets labels";
         }
     }
     refused
+}
+
+/// Refuses a pool that has no storage nodes, if others have.
+pub(crate) fn check_pool(view: &View<'_>, placement: &Placement) -> Result<(), Refused> {
+    let known = view.state.pools();
+    if known.is_empty() || known.contains(placement.pool()) {
+        return Ok(());
+    }
+    let message = format!("no storage node is in pool {}", placement.pool());
+    Err(Refused::precondition("pool_unknown", message, &pools::choice(view.state)))
 }
 
 /// The rule that keeps new copies off a node, in words that follow its name.
@@ -61,13 +80,14 @@ pub(crate) fn why_not_moved(view: &View<'_>, node: &Node, placement: &Placement)
 }
 
 /// ` (node-2 is cordoned, node-3 lacks the label ssd=true)`, or nothing if no node has a reason. Nodes with the right
-/// labels come first, because they are the likelier way out.
+/// labels come first, because they are the likelier way out. Those in other pools are left out.
 pub(crate) fn listed(
     view: &View<'_>,
     placement: &Placement,
     why: impl Fn(&Node) -> Option<String>,
 ) -> String {
-    let mut nodes: Vec<&Node> = view.state.nodes().values().collect();
+    let mut nodes: Vec<&Node> =
+        view.state.nodes().values().filter(|node| !placement.excludes_pool_of(node)).collect();
     nodes.sort_by_key(|node| !placement.allows(node));
     let reasons: Vec<String> =
         nodes.into_iter().filter_map(|node| Some(format!("{} {}", node.name, why(node)?))).collect();

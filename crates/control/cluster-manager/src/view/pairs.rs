@@ -11,7 +11,7 @@ impl View<'_> {
             segment.change.is_some()
                 && !matches!(
                     segment.automatic_change(),
-                    Some(Reason::Balance | Reason::Local | Reason::Spread)
+                    Some(Reason::Balance | Reason::Local | Reason::Spread | Reason::Relocation)
                 )
         };
         self.live.attachment_report(volume).is_some_and(|report| report.clients > 0)

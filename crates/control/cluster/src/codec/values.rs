@@ -112,7 +112,8 @@ enumeration!(ReplicaState <=> ReplicaState { Creating, Ready, Dropping }, None);
 enumeration!(SnapshotState <=> SnapshotState { Taking, Ready }, None);
 enumeration!(
     Reason <=> ReplicaReason {
-        Created, Requested, Repair, Drain, Balance, Local, Found, Outdated, GivenUp, Salvaged, Degraded, Spread;
+        Created, Requested, Repair, Drain, Balance, Local, Found, Outdated, GivenUp, Salvaged, Degraded, Spread,
+        Relocation;
         Unknown
     },
     Some(Reason::Unknown)

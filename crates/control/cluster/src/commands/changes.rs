@@ -132,6 +132,10 @@ fn check_change(state: &State, volume: &Volume, change: &SegmentChange) -> Resul
         if segment.replicas.iter().filter(stays).any(|replica| replica.node == *node) {
             return Err(Refusal::NodeHasReplica { segment: id, node: known.name.clone() });
         }
+        // A failed copy may be rebuilt where it is, even if it has to move afterwards.
+        if segment.replicas.iter().all(|replica| replica.node != *node) {
+            state.check_pool(volume, known)?;
+        }
         if !known.health.is_online() {
             return Err(Refusal::NodeNotOnline(known.name.clone()));
         }

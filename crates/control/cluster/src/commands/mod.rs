@@ -274,7 +274,7 @@ commands! {
     RecordMember(_) = RecordMember, V7;
     Revoke(_) = Revoke, V6;
     ---
-    ModifyVolume(command) = Modify, if command.sets_min_replicas { V7 } else { V5 };
+    ModifyVolume(command) = Modify, command.needs();
     LimitVolume = Limit, V6;
     Rewrap = Rewrap, V6;
     DeleteUnused = DeleteUnused, V5;

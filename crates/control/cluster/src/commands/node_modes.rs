@@ -61,6 +61,7 @@ impl LabelNode {
             node.labels = labels;
             let name = node.name.clone();
             state.record("node_labelled", &name, format!("the labels of storage node {name} were changed"));
+            state.relabelled(id);
         }
         state.roster_changed(Some(id));
         Ok(Outcome::Node(id))

@@ -64,14 +64,20 @@ pub struct RegisterNode {
     pub version: String,
     /// The machine that the node runs on, if it names one. Empty before format 5.
     pub machine: String,
+    /// The pool in its settings; empty for the default one.
+    pub pool: String,
 }
 
 codec!(RegisterNode <=> v1::RegisterNodeCommand {
-    cluster_id, name, disk, start_count, instance, data_address, admin_address, zone, capacity_bytes, version, machine
+    cluster_id, name, disk, start_count, instance, data_address, admin_address, zone, capacity_bytes, version, machine,
+    pool
 });
 
 impl RegisterNode {
     pub(super) fn needs(&self) -> Format {
+        if !self.pool.is_empty() {
+            return Format::V8;
+        }
         if self.machine.is_empty() { Format::V4 } else { Format::V5 }
     }
 
@@ -83,7 +89,15 @@ impl RegisterNode {
             Some(node) => node.id,
             None => state.next_node(),
         };
-        state.nodes.insert(id, node_of(id, self, known.as_ref(), state.time));
+        let mut node = node_of(id, self, known.as_ref(), state.time);
+        let enters_pool = node.pool != self.pool && state.may_enter_pool(id, &self.pool);
+        if enters_pool {
+            node.pool.clone_from(&self.pool);
+        }
+        state.nodes.insert(id, node);
+        if enters_pool {
+            state.relabelled(id);
+        }
         if let Some(node) = &known
             && node.disk != self.disk
         {
@@ -96,7 +110,7 @@ impl RegisterNode {
             }
         }
         note_start(state, self, known.as_ref());
-        if known.as_ref().is_none_or(|known| known.disk != self.disk) {
+        if enters_pool || known.as_ref().is_none_or(|known| known.disk != self.disk) {
             state.roster_changed(Some(id));
         }
         let moved =
@@ -202,6 +216,8 @@ fn node_of(id: NodeId, new: &RegisterNode, known: Option<&Node>, now: ClusterTim
         machine: new.machine.clone(),
         mode: known.map_or(Mode::Open, |known| mode_after(known, new)),
         labels: known.map(|known| known.labels.clone()).unwrap_or_default(),
+        pool: known.map(|known| known.pool.clone()).unwrap_or_default(),
+        configured_pool: new.pool.clone(),
         maintenance_until: known.map_or(ClusterTime::ZERO, |known| known.maintenance_until),
         maintenance_owner: known.map(|known| known.maintenance_owner.clone()).unwrap_or_default(),
         disk_record: known

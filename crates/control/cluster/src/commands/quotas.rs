@@ -2,9 +2,10 @@
 
 use super::Outcome;
 use crate::codec::codec;
-use crate::{Refusal, State, Volume, rules};
+use crate::{Refusal, State, Volume, VolumeSettings, rules};
 use quoin_api::v1;
 use quoin_types::units::size::Size;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// The most quotas that a cluster may have.
@@ -44,7 +45,7 @@ impl SetQuota {
 /// Limits what all copies may take together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetOvercommit {
-    /// In percent of the size of all disks; `None` for any amount.
+    /// In percent of the size of each pool's disks; `None` for any amount.
     pub percent: Option<u32>,
 }
 
@@ -64,7 +65,7 @@ pub(super) fn check(
     name: &str,
     before: u64,
     after: u64,
-    replicas: u32,
+    settings: &VolumeSettings,
 ) -> Result<(), Refusal> {
     if after <= before {
         return Ok(());
@@ -75,8 +76,18 @@ pub(super) fn check(
             return Err(Refusal::OverQuota { prefix: prefix.clone(), limit: Size(*limit), used: Size(used) });
         }
     }
+    check_overcommit(state, settings.placement.pool(), after - before, settings.replicas)
+}
+
+/// Whether a volume may move to a pool.
+pub(super) fn check_move(state: &State, volume: &Volume, pool: &str) -> Result<(), Refusal> {
+    let bytes = if pool == volume.settings.placement.pool() { 0 } else { size(volume) };
+    check_overcommit(state, pool, bytes, volume.settings.replicas)
+}
+
+fn check_overcommit(state: &State, pool: &str, bytes: u64, replicas: u32) -> Result<(), Refusal> {
     let Some(percent) = state.overcommit_percent else { return Ok(()) };
-    if u128::from(after - before) * u128::from(replicas) > state.uncommitted(percent) {
+    if u128::from(bytes) * u128::from(replicas) > state.uncommitted(pool, percent) {
         return Err(Refusal::Overcommitted { percent });
     }
     Ok(())
@@ -89,18 +100,23 @@ fn size(volume: &Volume) -> u64 {
 
 impl State {
     /// The largest size that the limits allow for a new volume.
-    pub fn allowance(&self, name: &str, replicas: u32) -> u64 {
+    pub fn allowance(&self, name: &str, pool: &str, replicas: u32) -> u64 {
         let quotas = self.quotas.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
         let left = quotas.map(|(prefix, limit)| limit.saturating_sub(self.provisioned(prefix)));
-        let of_all =
-            self.overcommit_percent.map(|percent| self.uncommitted(percent) / u128::from(replicas.max(1)));
+        let of_all = self
+            .overcommit_percent
+            .map(|percent| self.uncommitted(pool, percent) / u128::from(replicas.max(1)));
         left.chain(of_all.and_then(|bytes| bytes.try_into().ok())).min().unwrap_or(u64::MAX)
     }
 
-    /// How much more all copies may take.
-    fn uncommitted(&self, percent: u32) -> u128 {
-        let disks: u128 = self.nodes.values().map(|node| u128::from(node.capacity_bytes)).sum();
-        (disks * u128::from(percent) / 100).saturating_sub(self.provisioned_copies())
+    /// How much more the copies in a pool may take. An unknown pool counts as the whole cluster, as for older managers.
+    fn uncommitted(&self, pool: &str, percent: u32) -> u128 {
+        let is_known = self.has_pools() && self.pools().contains(pool);
+        let counts = |other: &str| !is_known || other == pool;
+        let nodes = self.nodes.values().filter(|node| counts(node.pool()));
+        let disks: u128 = nodes.map(|node| u128::from(node.capacity_bytes)).sum();
+        let provisioned = self.provisioned_copies().into_iter().filter(|(other, _)| counts(other));
+        (disks * u128::from(percent) / 100).saturating_sub(provisioned.map(|(_, bytes)| bytes).sum())
     }
 
     /// The sizes of all volumes whose names begin with `prefix`, together.
@@ -110,9 +126,13 @@ impl State {
         ids.filter_map(|id| self.volumes.get(id)).map(size).sum()
     }
 
-    /// What all volumes take at most, with all their copies.
-    pub fn provisioned_copies(&self) -> u128 {
-        let living = self.volumes.values().filter(|volume| !volume.deleting);
-        living.map(|volume| u128::from(size(volume)) * u128::from(volume.settings.replicas)).sum()
+    /// What the volumes of each pool take at most, with all their copies.
+    pub fn provisioned_copies(&self) -> BTreeMap<&str, u128> {
+        let mut pools = BTreeMap::new();
+        for volume in self.volumes.values().filter(|volume| !volume.deleting) {
+            *pools.entry(volume.settings.placement.pool()).or_default() +=
+                u128::from(size(volume)) * u128::from(volume.settings.replicas);
+        }
+        pools
     }
 }

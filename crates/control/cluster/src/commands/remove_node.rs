@@ -3,7 +3,7 @@
 use super::{Candidate, Outcome, outdated, retire};
 use crate::codec::codec;
 use crate::planner::placement::{self, Beside, NodeLoad};
-use crate::{Node, Placement, Refusal, State};
+use crate::{Node, Refusal, State};
 use quoin_api::v1;
 use quoin_types::identity::{Principal, Role};
 use quoin_types::{DiskId, NodeId, SegmentId, VolumeId};
@@ -56,7 +56,7 @@ fn places_elsewhere(state: &State, node: &Node) -> Result<BTreeMap<SegmentId, (N
     let candidate =
         |node: &Node| Candidate { node: node.id, free_bytes: node.capacity_bytes, replicas_max: None };
     let candidates: Vec<Candidate> = state.nodes.values().map(candidate).collect();
-    let mut loads = placement::loads(state, &candidates, &Placement::default());
+    let mut loads = placement::loads_in_all_pools(state, &candidates);
     let mut places = BTreeMap::new();
     for (id, lost) in unwritten {
         let volume = &state.volumes[&id.volume];

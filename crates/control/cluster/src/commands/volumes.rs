@@ -64,7 +64,7 @@ impl CreateVolume {
             return Err(Refusal::VolumeExists(name.clone()));
         }
         settings.wrapped_key.iter().try_for_each(|key| state.check_key_name(key))?;
-        quotas::check(state, name, 0, size_bytes, settings.replicas)?;
+        quotas::check(state, name, 0, size_bytes, settings)?;
         plan(state, candidates, settings, settings.replicas, &segment_sizes(size_bytes, segment_bytes, 0))
     }
 
@@ -114,13 +114,25 @@ pub struct ModifyVolume {
     pub sets_min_replicas: bool,
     /// The fewest copies that it may run with; `None` for a majority.
     pub min_replicas: Option<u32>,
+    /// Whether `on` is to be set.
+    pub sets_on: bool,
+    /// The labels that its storage nodes need. Copies on other nodes are moved.
+    pub on: Labels,
 }
 
 amendment_codec!(ModifyVolume <=> stored::Modify {
-    durability, set_labels, remove_labels, unguard, sets_min_replicas, min_replicas
+    durability, set_labels, remove_labels, unguard, sets_min_replicas, min_replicas, sets_on, on
 });
 
 impl ModifyVolume {
+    pub(super) fn needs(&self) -> Format {
+        match self {
+            Self { sets_on: true, .. } => Format::V8,
+            Self { sets_min_replicas: true, .. } => Format::V7,
+            _ => Format::V5,
+        }
+    }
+
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         let volume = state.living(self.volume)?;
         let mut settings = volume.settings.clone();
@@ -135,8 +147,18 @@ impl ModifyVolume {
             super::check_unshared(volume, "it stays guarded")?;
             publications::check_unpublished(volume)?;
         }
+        if self.sets_on {
+            rules::check_labels(&self.on)?;
+            settings.placement.on.clone_from(&self.on);
+            quotas::check_move(state, volume, settings.placement.pool())?;
+            let name = volume.name.clone();
+            let text =
+                format!("volume {name} was given a new placement in pool {}", settings.placement.pool());
+            state.record("placement_changed", &name, text);
+        }
         state.change_volume(self.volume, |volume| {
             volume.settings = settings;
+            volume.relocating |= self.sets_on;
             if self.unguard {
                 volume.access = Access::Open;
             }
@@ -275,7 +297,7 @@ impl ResizeVolume {
         check_growth(volume, size_bytes)?;
         let (id, replicas) = (volume.id, volume.settings.replicas);
         let before = volume.size_bytes.max(volume.growing_to_bytes.unwrap_or(0));
-        quotas::check(state, name, before, size_bytes, replicas)?;
+        quotas::check(state, name, before, size_bytes, &volume.settings)?;
         let sizes = segment_sizes(size_bytes, volume.segment_bytes, volume.segments.len());
         let settings = volume.settings.clone();
         let placed = plan(state, candidates, &settings, copies, &sizes)?;

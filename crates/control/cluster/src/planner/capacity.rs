@@ -53,8 +53,9 @@ pub fn snapshots_with_another(state: &State, node: NodeId, volumes: &[&Volume]) 
     snapshots_on(state, node) + parts.map(|(_, part)| u64::from(part.needed)).sum::<u64>()
 }
 
-/// A place takes at most one copy. So if the k largest take one each, the others must hold the remaining copies.
-fn shared_out(mut free: Vec<u64>, replicas: usize) -> u64 {
+/// The most bytes of which so many copies fit into these places. A place takes at most one copy. So if the k largest take
+/// one each, the others must hold the remaining copies.
+pub fn shared_out(mut free: Vec<u64>, replicas: usize) -> u64 {
     free.sort_unstable();
     let others = |k| free.iter().rev().skip(k).copied().fold(0, u64::saturating_add);
     (0..replicas).map(|k| others(k) / (replicas - k) as u64).min().unwrap_or(0)

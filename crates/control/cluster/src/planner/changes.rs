@@ -34,6 +34,7 @@ pub fn plan_move(
     let mut nodes = placement::loads(state, candidates, &volume.settings.placement);
     let away = Away::new(state, &nodes, &volume.settings.placement);
     if let Some(to) = request.to {
+        state.nodes().get(&to).map_or(Ok(()), |node| state.check_pool(volume, node))?;
         if let Some(label) = state.nodes().get(&to).and_then(|node| volume.settings.placement.lacking(node)) {
             return Err(Refusal::LabelMissing { node: name_of(state, to), label });
         }

@@ -110,12 +110,20 @@ fn place_stretches(
 /// The candidates that are online, open and have the labels that are wanted, without duplicates. The leader lists only
 /// nodes that are online and open, but one may be lost or closed before the command is carried out.
 pub fn loads(state: &State, candidates: &[Candidate], wanted: &Placement) -> Vec<NodeLoad> {
+    loads_of(state, candidates, |node| wanted.allows(node))
+}
+
+/// Like [`loads`], for a plan that places copies of different volumes.
+pub(crate) fn loads_in_all_pools(state: &State, candidates: &[Candidate]) -> Vec<NodeLoad> {
+    loads_of(state, candidates, |_| true)
+}
+
+fn loads_of(state: &State, candidates: &[Candidate], allows: impl Fn(&Node) -> bool) -> Vec<NodeLoad> {
     let mut loads: Vec<NodeLoad> = Vec::with_capacity(candidates.len());
     let mut listed = BTreeSet::new();
     for candidate in candidates.iter().filter(|candidate| listed.insert(candidate.node)) {
         let known = state.nodes().get(&candidate.node);
-        let is_usable =
-            |node: &&Node| node.health.is_online() && node.mode == Mode::Open && wanted.allows(node);
+        let is_usable = |node: &&Node| node.health.is_online() && node.mode == Mode::Open && allows(node);
         if let Some(node) = known.filter(is_usable) {
             let replicas = state.replica_count_on(node.id) as u64;
             let replicas_left =

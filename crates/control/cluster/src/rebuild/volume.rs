@@ -63,6 +63,7 @@ impl<'a> Remains<'a> {
             content: described.and_then(|known| Codec::from_message(known.content).ok()).unwrap_or_default(),
             epoch,
             dirty: true,
+            relocating: described.is_some_and(|known| known.relocation.is_some()),
             salvaged: described.and_then(|known| Codec::from_message(known.salvaged?).ok()),
             ..Volume::default()
         };
@@ -115,6 +116,9 @@ impl<'a> Remains<'a> {
             volume.snapshots = snapshots(&volume, described, &members, needed);
             if let Some(described) = described {
                 lineage::restore(&mut volume, described);
+            } else if let Some(node) = volume.segments.iter().find_map(|one| Some(one.voters().next()?.node))
+            {
+                volume.settings.placement.set_pool(state.nodes[&node].pool());
             }
             state.insert_volume(volume);
         }

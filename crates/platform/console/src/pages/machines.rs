@@ -125,9 +125,10 @@ async fn nodes(visit: &Visit<'_>, status: &ClusterStatus) -> Section {
     let is_one_zone = status.nodes.iter().all(|node| node.zone == status.nodes[0].zone);
     let row = |node: &&Node| {
         let work = figures(measured.fresh(), node).map(|(_, work)| work);
+        let pool = if status.pools.len() > 1 { format!("pool {}", node.pool()) } else { String::new() };
         let zone = if is_one_zone { String::new() } else { format!("zone {}", node.zone) };
         vec![
-            visit.node_cell(node.id),
+            visit.node_cell(node.id).note(pool),
             Cell::new(visit.machine(&node.machine)).note(zone),
             state(node),
             used(node),

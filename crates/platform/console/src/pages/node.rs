@@ -70,6 +70,7 @@ fn facts(node: &Node, disk: Option<&DiskFigures>) -> Part {
     facts.extend([("Last full scrub", Cell::known(scrub)), ("Damage", damage)]);
     facts.extend([
         ("Zone", Cell::new(&node.zone)),
+        ("Pool", Cell::new(node.pool())),
         ("Address", Cell::new(&node.data_address)),
         ("Version", version(&node.version)),
     ]);

@@ -4,7 +4,7 @@ use super::{FEW_ROWS, Visit, sentence, usage, volumes};
 use crate::http::link;
 use crate::source::{Index, Namespace, Sort};
 use crate::view::{Bar, Cell, Link, Page, Part, Section, Table};
-use quoin_api::v1::{Capacity, ClusterSpace, ClusterStatus, Quota, Quotas, VolumeSummary};
+use quoin_api::v1::{Capacity, ClusterSpace, ClusterStatus, Pool, Quota, Quotas, VolumeSummary};
 use quoin_diagnosis::words::percent;
 use quoin_types::units::size::Size;
 
@@ -14,11 +14,15 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
     let (room, index) = (visit.last(&room, "The promised space"), visit.last(&index, "The list of volumes"));
     let mut parts = vec![bar(status)];
     if let Some((quotas, capacity)) = room {
-        parts.extend([largest_volume(capacity), promised(quotas)].map(Part::text));
+        // That capacity is the default pool's.
+        let has_pools = status.pools.iter().any(|pool| pool.name != quoin_api::pools::DEFAULT);
+        parts.extend((!has_pools).then(|| Part::text(largest_volume(capacity))));
+        parts.push(Part::text(promised(quotas)));
     }
     let note = "All copies are counted. Reserved space is what storage nodes need for their own work, or what others \
                 have taken from a full filesystem.";
-    let mut sections = vec![Section::new("Disk space", parts).note(note), over_time];
+    let mut sections = vec![Section::new("Disk space", parts).note(note)];
+    sections.extend(pools(&status.pools).into_iter().chain([over_time]));
     let all = Link::new("All volumes", link("volumes", &[("sort", "used")]));
     sections.push(
         Section::new("Largest volumes", [index.map_or_else(Part::unknown, largest)])
@@ -43,6 +47,24 @@ pub(super) fn bar(status: &ClusterStatus) -> Part {
         (name, format!("{} {what}", Size(bytes)), bytes)
     });
     Part::Bar(Bar::new(labelled.collect()))
+}
+
+fn pools(all: &[Pool]) -> Option<Section> {
+    let row = |pool: &Pool| {
+        let share = percent(pool.used_bytes, pool.used_bytes.saturating_add(pool.free_bytes));
+        vec![
+            Cell::new(&pool.name),
+            Cell::new(Size(pool.used_bytes)).meter(Some(share)),
+            Cell::new(Size(pool.free_bytes)),
+            Cell::new(Size(pool.provisioned_bytes)),
+            Cell::new(pool.nodes),
+            Cell::new(pool.machines),
+        ]
+    };
+    let table =
+        Table::new(&["Pool", "Used", "#Free", "#Promised", "#Disks", "#Machines"], all.iter().map(row));
+    let table = table.part().filter(|_| all.len() > 1)?;
+    Some(Section::new("Pools", [table]).note("A volume can only use the disks of its own pool."))
 }
 
 fn largest_volume(capacity: &Capacity) -> String {

@@ -153,6 +153,8 @@ fn facts(visit: &Visit<'_>, volume: &Volume, policies: Option<Cell>) -> Section 
     facts.extend((!volume.source_name.is_empty()).then(|| ("Cloned from", Cell::new(&volume.source_name))));
     facts.extend(volume.shared.then(|| ("Shared by", Cell::new(states::publications(volume)))));
     facts.extend(policies.map(|names| ("Policies", names)));
+    let moving = if volume.relocation.is_some() { "its copies are still moving" } else { "" };
+    facts.push(("Pool", Cell::new(volume.pool()).note(moving)));
     facts.push(("Limits", Cell::new(volume.io_limits())));
     facts.push(("A write is durable", Cell::new(durability)));
     facts.extend(volume.key().map(|_| ("Encrypted", Cell::new("yes"))));

@@ -81,15 +81,19 @@ fn backup_of<'a>(choice: &Choice<'a>) -> Option<&'a Backup> {
 
 /// Refuses volumes that fit one by one, but not together.
 fn check_room<'a>(plans: impl Iterator<Item = &'a RestorePlan>) -> Result<(), Question> {
-    let (needed, free) = plans.fold((0_u64, 0_u64), |(needed, free), plan| {
-        (needed.saturating_add(plan.space_bytes), free.max(plan.free_bytes))
-    });
-    if needed <= free {
-        return Ok(());
+    let mut pools = BTreeMap::<&str, (u64, u64)>::new();
+    for plan in plans {
+        let (needed, free) = pools.entry(&plan.pool).or_default();
+        *needed = needed.saturating_add(plan.space_bytes);
+        *free = plan.free_bytes.max(*free);
     }
+    let Some((pool, &(needed, free))) = pools.iter().find(|(_, (needed, free))| needed > free) else {
+        return Ok(());
+    };
+    let place = if pools.len() > 1 { format!(" in pool {pool}") } else { String::new() };
     Err(Question::new(
         Obstacle::Other,
-        format!("the copies of all volumes need {}, but only {} are free", Size(needed), Size(free)),
+        format!("the copies of all volumes{place} need {}, but only {} are free", Size(needed), Size(free)),
     )
     .hint("add space, ask for fewer copies, or restore a part with --prefix; --ignore-space begins anyway"))
 }
@@ -104,5 +108,7 @@ mod tests {
             [60, 40, 1].map(|space_bytes| RestorePlan { space_bytes, free_bytes: 100, ..Default::default() });
         assert!(check_room(plans[..2].iter()).is_ok());
         assert!(check_room(plans.iter()).is_err());
+        let elsewhere = RestorePlan { pool: "hdd".into(), ..plans[0].clone() };
+        assert!(check_room(plans[..2].iter().chain([&elsewhere])).is_ok());
     }
 }

@@ -195,11 +195,12 @@ async fn start(cx: &Context<'_>, index: &Index, file: &Path) -> Result<Vec<Write
 async fn create(cx: &Context<'_>, part: &Part) -> Result<(), Failure> {
     let wanted = volumes::wanted(cx, &part.volume, cx.args.size_bytes()).await?;
     let Some(node) = &part.node else { return volumes::create(cx.client, wanted).await.map(drop) };
-    volumes::create(
-        cx.client,
-        v1::CreateVolumeRequest { replicas: 1, min_replicas: 0, placement: None, ..wanted },
-    )
-    .await?;
+    let labels =
+        cx.status.nodes.iter().filter(|known| known.name == *node).flat_map(|known| known.labels.clone());
+    let on = labels.filter(|(key, _)| key == quoin_api::pools::LABEL).collect();
+    let placement = Some(v1::Placement { on, local: false });
+    volumes::create(cx.client, v1::CreateVolumeRequest { replicas: 1, min_replicas: 0, placement, ..wanted })
+        .await?;
     if let Some(request) =
         volumes::look(cx.client, &part.volume).await?.move_to(node).filter(|one| one.from != one.to)
     {

@@ -1,16 +1,18 @@
 //! `quoin volume create`.
 
 use super::limit::LimitFlags;
-use super::lookup;
 use super::size::{size_text, whole_blocks};
+use super::{lookup, relocation};
 use crate::client::{Client, Cluster};
 use crate::command::labels;
 use crate::command::wait::{Progress, wait_until, while_pending};
 use crate::failure::Failure;
+use crate::options::value::PoolName;
 use crate::units::duration::Period;
 use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::Args;
+use quoin_api::pools;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
 use quoin_cluster::majority::halves;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
@@ -56,6 +58,9 @@ pub(crate) struct SettingFlags {
     /// When writes survive a power failure: after the client's next flush (`flush`), or at once (`write-through`) [default: flush]
     #[arg(long)]
     durability: Option<Durability>,
+    /// The pool of disks for its copies [default: that of its source or backup, or else the pool `default`]
+    #[arg(long, value_name = "NAME")]
+    pool: Option<PoolName>,
     /// Place copies only on storage nodes with these labels, for example ssd=true
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     on: Vec<String>,
@@ -77,10 +82,11 @@ pub(crate) struct SettingFlags {
 
 impl SettingFlags {
     /// For commands that do not always create a volume. Clap makes no group of flags that flatten others.
-    pub(crate) const IDS: [&str; 11] = [
+    pub(crate) const IDS: [&str; 12] = [
         "copies",
         "min_copies",
         "durability",
+        "pool",
         "on",
         "local",
         "label",
@@ -99,7 +105,11 @@ impl SettingFlags {
         encrypt: Option<&KeyName>,
     ) -> Result<CreateVolumeRequest, Failure> {
         let size = size.map(whole_blocks).transpose()?;
-        let placement = v1::Placement { on: labels::parse(&self.on)?, local: self.local };
+        let mut placement = v1::Placement { on: labels::parse(&self.on)?, local: self.local };
+        if let Some(PoolName(pool)) = &self.pool {
+            relocation::check_managers(client).await?;
+            placement.on.insert(pools::LABEL.to_owned(), pool.clone());
+        }
         if self.shared {
             // An older manager would create a volume that is not shared.
             client.ask(Cluster::check_sharing, v1::CheckSharingRequest {}).await?;
@@ -144,8 +154,11 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     let filling = if volume.fill.is_some() { "; it is being flattened in the background" } else { "" };
     let encrypted =
         volume.key().map(|key| format!(", encrypted with key {}", key.name())).unwrap_or_default();
+    let pool =
+        if volume.pool() == pools::DEFAULT { String::new() } else { format!(" in pool {}", volume.pool()) };
     let shared = if volume.shared { ", shared" } else { "" };
-    let mut text = format!("created {}{from}: {size}, {copies}{shared}{encrypted}{filling}\n", volume.name);
+    let mut text =
+        format!("created {}{from}: {size}, {copies}{pool}{shared}{encrypted}{filling}\n", volume.name);
     if args.settings.min_copies.is_none() && volume.min_replicas == 1 {
         text.extend([RISK_OF_ONE_ALONE, "\n"]);
     }
@@ -190,7 +203,10 @@ pub(crate) fn warn_of_missing_copies(volume: &Volume) {
 }
 
 async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
-    let request = args.settings.request(client, &args.name, args.size, args.encrypt.as_ref()).await?;
+    let mut request = args.settings.request(client, &args.name, args.size, args.encrypt.as_ref()).await?;
+    if let Some(from) = &args.from {
+        inherit_pool(client, &from.volume_name, &mut request).await?;
+    }
     if args.encrypt.is_some() {
         // An older manager would create the volume without encryption.
         let check = v1::RewrapVolumeRequest { volume: None, key: request.encrypt.clone() };
@@ -219,6 +235,23 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
                 .hint(format!("choose another name, or see `quoin volume show {}`", args.name)))
         }
         Err(status) => Err(status.into()),
+    }
+}
+
+/// A clone is in the pool of its source, unless it asks for one.
+async fn inherit_pool(client: &Client, source: &str, clone: &mut CreateVolumeRequest) -> Result<(), Failure> {
+    match client
+        .ask(Cluster::get_volume, v1::GetVolumeRequest { name: source.to_owned(), volume: None })
+        .await
+    {
+        Ok(source) if source.pool() != pools::DEFAULT => {
+            let on = &mut clone.placement.get_or_insert_default().on;
+            on.entry(pools::LABEL.to_owned()).or_insert_with(|| source.pool().to_owned());
+            Ok(())
+        }
+        // The request for the clone says better what is missing.
+        Err(status) if status.code() != Code::NotFound => Err(status.into()),
+        _ => Ok(()),
     }
 }
 

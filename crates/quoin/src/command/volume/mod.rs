@@ -17,6 +17,7 @@ mod list;
 pub(crate) mod lookup;
 mod move_copies;
 mod publish;
+pub(crate) mod relocation;
 mod rename;
 mod resize;
 mod rewrap;

@@ -1,9 +1,11 @@
 //! `quoin volume set`.
 
-use super::{applied, forget_source, lookup};
+use super::{applied, forget_source, lookup, relocation};
 use crate::client::{Client, Cluster};
+use crate::command::wait::NoWaitArgs;
 use crate::command::{labels, policy};
 use crate::failure::Failure;
+use crate::options::value::PoolName;
 use crate::view::{Report, json};
 use clap::{ArgGroup, Args};
 use quoin_api::v1;
@@ -22,6 +24,17 @@ pub(crate) struct SetArgs {
     /// The fewest copies it needs to stay available; 1 lets a volume with two copies survive the loss of one
     #[arg(long, value_name = "N|majority", value_parser = minimum, group = "change")]
     min_copies: Option<u32>,
+    /// Move its copies to this pool of disks, while it is in use
+    #[arg(long, value_name = "NAME", group = "change")]
+    pool: Option<PoolName>,
+    /// Move its copies to storage nodes with these labels, which replace those that it has asked for so far
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', group = "change")]
+    on: Vec<String>,
+    /// Let it use all storage nodes of its pool again
+    #[arg(long, group = "change", conflicts_with = "on")]
+    anywhere: bool,
+    #[command(flatten)]
+    wait: NoWaitArgs,
     /// Set these labels
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', group = "change")]
     label: Vec<String>,
@@ -38,7 +51,7 @@ pub(crate) struct SetArgs {
     #[arg(long, group = "change")]
     unguarded: bool,
     /// Continue without a source that is lost for good. Whatever was not copied from it is lost too
-    #[arg(long, group = "change", conflicts_with_all = ["durability", "min_copies", "label", "remove_label", "policy", "no_policy", "unguarded"])]
+    #[arg(long, group = "change", conflicts_with_all = ["durability", "min_copies", "pool", "on", "anywhere", "label", "remove_label", "policy", "no_policy", "unguarded"])]
     forget_source: bool,
     /// With --forget-source: do not ask for confirmation
     #[arg(long, requires = "forget_source")]
@@ -51,7 +64,15 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
     }
     let mut set_labels = labels::parse(&args.label)?;
     set_labels.extend(policy::labels(client, &args.policy, &args.no_policy).await?);
+    let on = v1::NodeLabels { labels: labels::parse(&args.on)? };
+    let on = (args.anywhere || !args.on.is_empty()).then_some(on);
+    let moves = on.is_some() || args.pool.is_some();
+    if moves {
+        relocation::check_managers(client).await?;
+    }
     let request = v1::ModifyVolumeRequest {
+        pool: args.pool.map(|pool| pool.0),
+        on,
         set_labels,
         remove_labels: args.remove_label,
         durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
@@ -59,13 +80,17 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         min_replicas: args.min_copies,
         volume: Some(lookup::get(client, &args.name).await?.reference()),
     };
-    let volume = client.ask(Cluster::modify_volume, request).await?;
+    let mut volume = client.ask(Cluster::modify_volume, request).await?;
     let mut text = format!("changed {}\n", args.name);
     if let Some(min) = args.min_copies {
         text += &effect_of_minimum(&volume, min)?;
     }
     if args.durability.is_some() {
         applied::check(client, &volume, "durability").await?;
+    }
+    if moves {
+        volume = relocation::wait(client, volume, &args.wait).await?;
+        text += &relocation::outcome(&volume);
     }
     Ok(Report::new(text, json::Volume::from(&volume)))
 }

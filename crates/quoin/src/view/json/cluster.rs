@@ -20,6 +20,7 @@ pub(crate) struct Status {
     security: &'static str,
     raft_term: u64,
     space: Space,
+    pools: Vec<Pool>,
     machines: Vec<Machine>,
     managers: Vec<Manager>,
     nodes: Vec<Node>,
@@ -59,6 +60,25 @@ impl From<v1::ClusterSpace> for Space {
     fn from(space: v1::ClusterSpace) -> Self {
         let v1::ClusterSpace { used_bytes, free_bytes, reserved_bytes, offline_bytes } = space;
         Self { used_bytes, free_bytes, reserved_bytes, offline_bytes }
+    }
+}
+
+#[derive(Serialize)]
+struct Pool {
+    name: String,
+    nodes: u32,
+    machines: u32,
+    capacity_bytes: u64,
+    provisioned_bytes: u64,
+    used_bytes: u64,
+    free_bytes: u64,
+}
+
+impl From<v1::Pool> for Pool {
+    fn from(pool: v1::Pool) -> Self {
+        let v1::Pool { name, nodes, machines, capacity_bytes, provisioned_bytes, used_bytes, free_bytes } =
+            pool;
+        Self { name, nodes, machines, capacity_bytes, provisioned_bytes, used_bytes, free_bytes }
     }
 }
 
@@ -300,6 +320,7 @@ impl From<&v1::ClusterStatus> for Status {
             security: words::security(status.secure),
             raft_term: status.raft_term,
             space: v1::ClusterSpace::of(&status.nodes).into(),
+            pools: status.pools.iter().cloned().map(Pool::from).collect(),
             machines: status.machines.iter().map(Machine::from).collect(),
             managers: status.managers.iter().map(Manager::from).collect(),
             nodes: status.nodes.iter().map(Node::from).collect(),

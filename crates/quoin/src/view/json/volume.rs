@@ -21,6 +21,8 @@ pub(crate) struct Volume {
     durability: &'static str,
     on: BTreeMap<String, String>,
     local: bool,
+    pool: String,
+    relocation: Option<Relocation>,
     limits: Option<Limits>,
     encryption: Option<Encryption>,
     labels: BTreeMap<String, String>,
@@ -45,6 +47,12 @@ pub(crate) struct Volume {
     dependents: Vec<Dependent>,
     lost: Vec<damage::Range>,
     comparison: Option<damage::Comparison>,
+}
+
+#[derive(Serialize)]
+struct Relocation {
+    copies: u32,
+    obstacle: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -251,6 +259,11 @@ impl From<&v1::Volume> for Volume {
             durability: volume.durability().or_default().name(),
             on,
             local,
+            pool: volume.pool().to_owned(),
+            relocation: volume.relocation.clone().map(|left| Relocation {
+                copies: left.copies,
+                obstacle: Some(left.obstacle).filter(|why| !why.is_empty()),
+            }),
             encryption: Encryption::of(volume),
             limits: volume.limits.map(|limits| Limits {
                 iops: Some(limits.iops).filter(|rate| *rate > 0),

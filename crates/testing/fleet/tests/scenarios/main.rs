@@ -43,6 +43,7 @@ mod pairs;
 mod pauses;
 mod placement;
 mod policies;
+mod pools;
 mod publications;
 mod refill;
 mod renaming;

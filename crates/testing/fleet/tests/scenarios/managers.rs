@@ -130,6 +130,9 @@ fn no_command_enters_the_log_before_all_managers_know_it() {
         v1::CheckSharingRequest {}.into(),
         v1::CreateVolumeRequest { limits, ..create.clone() }.into(),
         v1::RenameVolumeRequest { volume: volume.clone(), name }.into(),
+        v1::ModifyVolumeRequest { volume: volume.clone(), pool: Some("hdd".into()), ..Default::default() }
+            .into(),
+        v1::RegisterNodeRequest { name: "large".into(), pool: "hdd".into(), ..Default::default() }.into(),
         v1::ModifyVolumeRequest { volume, set_labels: labels.clone(), ..Default::default() }.into(),
         v1::LabelNodeRequest { name: "node-1".to_owned(), set: labels.clone(), remove: Vec::new() }.into(),
         // The command is old, but these fields are not.

@@ -49,3 +49,13 @@ fn new_copies_get_all_of_a_filesystem_and_no_more() {
     let forecast = comes_true(&mut fleet, &[3]);
     assert_eq!((forecast.rebuilt_copies, forecast.unplaced_copies), (3, 1));
 }
+
+#[test]
+fn the_nodes_of_one_machine_are_named_if_their_filesystem_is_too_small_for_both() {
+    let mut fleet = start(Layout { nodes: 3, volumes: 0, attached: 0, ..USUAL });
+    fleet.add_node_with(|node| node.set_machine("machine-1"));
+    share(&mut fleet, &[1, 4], 2000);
+    assert!(!fleet.status(true).problems.concat().contains("share a filesystem"));
+    share(&mut fleet, &[1, 4], 700);
+    assert_says(&fleet, "storage nodes node-1, node-4 share a filesystem");
+}

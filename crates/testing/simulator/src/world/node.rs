@@ -240,6 +240,10 @@ impl World {
                 String::new()
             },
             capacity_bytes: process.capacity_bytes,
+            pool: match index % self.setup.pools {
+                0 => String::new(),
+                pool => crate::setup::POOLS[pool].to_owned(),
+            },
             ..v1::RegisterNodeRequest::default()
         };
         let registration = match (&process.volatile.opened, &process.volatile.unopened) {

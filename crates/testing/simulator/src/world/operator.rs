@@ -2,6 +2,7 @@
 
 use super::{Process, World};
 use crate::run::{HEALING_MAX, until};
+use crate::setup::POOLS;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Answer, Reply, Request};
 use quoin_types::VolumeId;
@@ -108,6 +109,16 @@ impl World {
             }
         };
         self.operate(request);
+    }
+
+    pub(crate) fn change_pool(&mut self, id: VolumeId) {
+        let Some(known) = self.managers.volume(id) else { return };
+        let other = POOLS.into_iter().find(|pool| *pool != known.settings.placement.pool());
+        self.operate(Request::ModifyVolume(v1::ModifyVolumeRequest {
+            volume: self.volume_ref(id),
+            pool: other.map(str::to_owned),
+            ..Default::default()
+        }));
     }
 
     pub(crate) fn set_replicas(&mut self, id: VolumeId, replicas: u32) {

@@ -4,7 +4,7 @@ use super::Refused;
 use super::lookup::referred_to;
 use super::volumes::replicas_or_default;
 use crate::problems;
-use crate::view::{View, excluded};
+use crate::view::{View, excluded, pools};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::planner::away::Away;
@@ -31,7 +31,7 @@ pub(super) fn find(
     let settings = VolumeSettings { min_replicas, ..VolumeSettings::with_replicas(replicas) };
     let grown = request.volume.as_ref().map(|volume| referred_to(view.state, Some(volume))).transpose()?;
     let (wanted, candidates) =
-        (Placement::from_message(request.placement).unwrap_or_default(), view.candidates());
+        (Placement::from_message(request.placement).unwrap_or_default().normalized(), view.candidates());
     if candidates.unknown > 0 {
         return Ok(None);
     }
@@ -43,7 +43,7 @@ pub(super) fn find(
         None => capacity::largest_volume(&loads, copies),
     };
     let has = grown.map_or(0, |volume| volume.growing_to_bytes.unwrap_or(volume.size_bytes));
-    let allowed = view.state.allowance(&request.name, replicas).saturating_add(has);
+    let allowed = view.state.allowance(&request.name, wanted.pool(), replicas).saturating_add(has);
     let limit = if room == 0 && nodes < copies {
         let refusal = Refusal::TooFewNodes { replicas, candidates: nodes };
         let Refused { message, hint, .. } = excluded::explain(view, refusal, &wanted);
@@ -52,13 +52,14 @@ pub(super) fn find(
         "a quota or the limit on overcommitment allows no more: see `quoin quota list`".to_owned()
     } else {
         let copies = problems::copies(replicas as usize);
+        let pool = pools::within(view.state, wanted.pool());
         // One full disk can be the reason, however much is free on the others.
         let left_out = excluded::listed(view, &wanted, |node| {
             let is_full = view.live.node_report(node).is_some_and(|report| report.has_no_room());
             excluded::why(view, node, &wanted).or_else(|| is_full.then(|| "is full".to_owned()))
         });
         format!(
-            "the storage nodes have too little free space for {copies}{left_out}: ask for less, add \
+            "the storage nodes{pool} have too little free space for {copies}{left_out}: ask for less, add \
              disks, or delete data"
         )
     };

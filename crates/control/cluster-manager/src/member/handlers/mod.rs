@@ -24,6 +24,7 @@ pub(super) mod name;
 pub(super) mod node_admin;
 pub(super) mod nodes;
 pub(super) mod policies;
+mod pools;
 pub(super) mod publications;
 pub(super) mod quotas;
 mod restore_plan;

@@ -4,7 +4,7 @@ use super::lookup::node_called;
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
 use crate::machines::Machines;
 use crate::stopping::Stopping;
-use quoin_api::v1;
+use quoin_api::{pools, v1};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
     AnnounceMaintenance, AnnounceManagerMaintenance, ClearDiskErrors, LabelNode, RemoveNode, SetNodeMode,
@@ -65,6 +65,12 @@ pub(crate) fn label(request: &v1::LabelNodeRequest, cx: &mut Context<'_>) -> Nex
     rules::check_labels(&request.set)?;
     let plan = |cx: &mut Context<'_>| {
         let node = node_called(cx.state, &request.name)?;
+        let leaves_pool = !node.pool.is_empty() && request.remove.iter().any(|key| key == pools::LABEL);
+        if leaves_pool || request.set.contains_key(pools::LABEL) {
+            let message = format!("the label {} shows the setting `pool` of a storage node", pools::LABEL);
+            let hint = "drain the node, change that setting, and then restart and uncordon it";
+            return Err(Refused::precondition("pool_is_setting", message, hint));
+        }
         let remove = node.labels.keys().filter(|key| request.remove.contains(key)).cloned().collect();
         Ok(Step::propose(LabelNode { node: node.id, set: request.set.clone(), remove }))
     };

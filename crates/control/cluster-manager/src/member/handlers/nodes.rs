@@ -4,7 +4,7 @@ use super::lookup::instance_id;
 use super::{Context, Next, Refused, Step, Trigger, Until, other_request};
 use crate::live::{Claim, NodeClaimant, NodeReport};
 use crate::member::address_of;
-use quoin_api::v1;
+use quoin_api::{pools, v1};
 use quoin_cluster::commands::{RegisterNode, ReportReplicas, check_next_start, check_unformatted_disk};
 use quoin_cluster::planner::sizes::CopySize;
 use quoin_cluster::rules::check_member_name;
@@ -43,6 +43,10 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
     let given = ClusterId::from_slice(&request.cluster_id);
     if let Some(disk_of) = given.filter(|given| *given != this) {
         return Err(Refusal::OtherCluster { disk_of, this }.into());
+    }
+    if !request.pool.is_empty() {
+        pools::check_name(&request.pool).map_err(|why| Refused::invalid(&why))?;
+        cx.require(Feature::Pools.since())?;
     }
     // D3: its catalog would lack the sources, so a rebuild could take an empty clone for a whole volume.
     if !request.knows_readers && cx.state.has_sources() {
@@ -181,7 +185,12 @@ fn registered(
 }
 
 fn reply(cluster_id: ClusterId, node: NodeId) -> v1::RegisterNodeReply {
-    v1::RegisterNodeReply { cluster_id: cluster_id.0.to_vec(), node: node.0, disk_errors: None }
+    v1::RegisterNodeReply {
+        cluster_id: cluster_id.0.to_vec(),
+        node: node.0,
+        disk_errors: None,
+        knows_pools: true,
+    }
 }
 
 /// Whether a registration only repeats what is known, from the same process.
@@ -213,6 +222,7 @@ fn register_command(
         data_address: request.data_address.clone(),
         admin_address: request.admin_address.clone(),
         zone: request.zone.clone(),
+        pool: if request.pool == pools::DEFAULT { String::new() } else { request.pool.clone() },
         capacity_bytes: request.capacity_bytes,
         version: request.version.clone(),
         machine: if with_machine { request.machine.clone() } else { String::new() },

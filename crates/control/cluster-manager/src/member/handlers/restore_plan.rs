@@ -56,12 +56,15 @@ pub(super) fn describe(restore: &RestoreVolume, pin: &UnclaimedPin, cx: &Context
     let CreateVolume { size_bytes, settings, candidates, .. } = &restore.create;
     let key =
         settings.wrapped_key.as_ref().or(restore.source_key.as_ref()).or(pin.found.wrapped_key.as_ref());
+    let in_pool =
+        candidates.iter().filter(|one| !settings.placement.excludes_pool_of(&cx.state.nodes()[&one.node]));
     v1::RestorePlan {
         size_bytes: *size_bytes,
         replicas: settings.replicas,
         key: key.map(|key| key.name().to_string()).unwrap_or_default(),
         space_bytes: pin.found.data_bytes.saturating_mul(settings.replicas.into()),
-        free_bytes: candidates.iter().filter_map(|one| room_bytes(one.node, cx)).fold(0, u64::saturating_add),
+        pool: settings.placement.pool().to_owned(),
+        free_bytes: in_pool.filter_map(|one| room_bytes(one.node, cx)).fold(0, u64::saturating_add),
     }
 }
 

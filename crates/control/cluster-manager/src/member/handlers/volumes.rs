@@ -9,7 +9,7 @@ use super::encryption::with_key;
 use super::lookup::{
     change_closed, changed_volume, id_of, referred_to, show, until_closed, until_unused, volume_of,
 };
-use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, capacity};
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, capacity, pools};
 use crate::lists;
 use crate::view::excluded;
 use quoin_api::v1;
@@ -68,7 +68,8 @@ pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &mut Context<'_>) ->
     let settings = settings_of(request)?;
     match cx.trigger.clone() {
         Trigger::Applied(Err(refusal @ Refusal::TooFewNodes { replicas: 3, .. }))
-            if cx.state.storage_machines().len() == 2 =>
+            if cx.state.storage_machines().len() == 2
+                && cx.state.pools().contains(settings.placement.pool()) =>
         {
             let refused = excluded::explain(&cx.view(), refusal, &settings.placement);
             Err(Refused { hint: TWO_MACHINES_HINT.to_owned(), ..refused })
@@ -100,7 +101,11 @@ pub(crate) fn check_sharing(_: &v1::CheckSharingRequest, cx: &Context<'_>) -> Ne
 
 pub(super) fn settings_of(request: &v1::CreateVolumeRequest) -> Result<VolumeSettings, Refused> {
     let settings = request.settings().map_err(|_| Refused::invalid("a setting has an unknown value"))?;
-    Ok(VolumeSettings { replicas: replicas_or_default(settings.replicas), ..settings })
+    Ok(VolumeSettings {
+        replicas: replicas_or_default(settings.replicas),
+        placement: settings.placement.normalized(),
+        ..settings
+    })
 }
 
 /// The command for a new volume, which may be a clone `from` another. `None` while it is worth waiting for its key, or
@@ -112,7 +117,12 @@ pub(super) fn plan_creation(
 ) -> Result<Option<CreateVolume>, Refused> {
     settings_of(request)?.check()?;
     let Some(request) = &with_key(request, from, cx)? else { return Ok(None) };
-    let settings = settings_of(request)?;
+    let mut settings = settings_of(request)?;
+    if let Some(from) = from.filter(|_| request.labels.contains_key(rules::TEMPORARY_LABEL))
+        && settings.placement.on.is_empty()
+    {
+        settings.placement.set_pool(pools::for_temporary(cx.state, from));
+    }
     let Some(candidates) = candidates_for(&settings, cx)? else { return Ok(None) };
     let v1::CreateVolumeRequest { size_bytes, segment_bytes, guarded, .. } = *request;
     let segment_bytes = if segment_bytes == 0 { SEGMENT_BYTES_DEFAULT } else { segment_bytes };
@@ -125,6 +135,13 @@ pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Nex
         Codec::from_message(request.durability).map_err(|_| Refused::invalid("an unknown durability"))?;
     let removed = request.remove_labels.iter().map(|key| (key.clone(), key.clone())).collect();
     [&request.set_labels, &removed].into_iter().try_for_each(rules::check_labels)?;
+    let on = match cx.trigger {
+        _ if request.pool.is_none() && request.on.is_none() => None,
+        Trigger::Arrived => return Ok(Step::Read),
+        Trigger::Applied(_) => None,
+        _ if cx.live.is_leader_new() && cx.view().candidates().unknown > 0 => return Ok(Step::TryAgain),
+        _ => pools::new_labels(request, cx)?,
+    };
     let command = ModifyVolume {
         volume: id_of(cx.state, request.volume.as_ref())?,
         durability,
@@ -133,6 +150,8 @@ pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Nex
         unguard: request.unguard,
         sets_min_replicas: request.min_replicas.is_some(),
         min_replicas: request.min_replicas.filter(|min| *min > 0),
+        sets_on: on.is_some(),
+        on: on.unwrap_or_default(),
     };
     cx.propose(command, changed_volume)
 }

@@ -22,6 +22,7 @@ const LEVEL: u64 = 80;
 const IN_VAIN_MAX: usize = 8;
 
 /// How full a node is.
+#[derive(Clone, Copy)]
 struct Load {
     node: NodeId,
     used: u64,
@@ -52,16 +53,17 @@ fn thousandths(used: u128, more: u128, capacity: u128) -> u64 {
     u64::try_from((used + more) * 1000 / capacity.max(1)).unwrap_or(u64::MAX)
 }
 
-/// The nodes of each zone, and then all of them, each time the emptiest first. Copies that are in as many zones as
-/// possible can only move within theirs, so zones are compared by themselves, too.
+/// The nodes of each pool in each zone, and then those of each whole pool, each time the emptiest first. Copies that are
+/// in as many zones as possible can only move within theirs, so zones are compared by themselves, too.
 fn groups(state: &State, candidates: &[Candidate]) -> Vec<Vec<Load>> {
-    let mut zones: BTreeMap<&str, Vec<Load>> = BTreeMap::new();
-    let loads = || candidates.iter().filter_map(|candidate| Load::of(state, candidate));
-    for load in loads() {
-        let zone = state.nodes().get(&load.node).map_or("", |node| node.zone.as_str());
-        zones.entry(zone).or_default().push(load);
+    let mut zones: BTreeMap<(&str, &str), Vec<Load>> = BTreeMap::new();
+    let mut pools: BTreeMap<&str, Vec<Load>> = BTreeMap::new();
+    for load in candidates.iter().filter_map(|candidate| Load::of(state, candidate)) {
+        let node = &state.nodes()[&load.node];
+        zones.entry((node.pool(), &node.zone)).or_default().push(load);
+        pools.entry(node.pool()).or_default().push(load);
     }
-    let mut groups: Vec<Vec<Load>> = zones.into_values().chain([loads().collect()]).collect();
+    let mut groups: Vec<Vec<Load>> = zones.into_values().chain(pools.into_values()).collect();
     groups.iter_mut().for_each(|group| group.sort_by_key(|load| (load.share(0), load.node)));
     groups
 }

@@ -1,5 +1,6 @@
 //! Plans new copies. They replace copies that have failed, are of no use or were on a disk that is gone; complete
-//! segments that lack copies; move copies apart; and relieve nodes that are drained or much fuller than others.
+//! segments that lack copies; move copies apart or to another pool; and relieve nodes that are drained or much fuller
+//! than others.
 //!
 //! A node is *lost* when it has been absent or faulty for `replace_after`, or when its operator drains it in that time.
 //! The most endangered segments come first, and repairs before moves. Changes in progress are read from the state, so
@@ -12,6 +13,7 @@ mod outdated;
 mod pairs;
 mod places;
 mod rehearsal;
+mod relocation;
 mod situation;
 mod spread;
 mod stuck;
@@ -59,7 +61,7 @@ pub enum Outlook {
     NoRoom,
 }
 
-/// Why a copy cannot leave a node that is drained, at the moment.
+/// Why a copy cannot leave its node, at the moment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Obstacle {
     /// No other machine has room for it.
@@ -94,6 +96,8 @@ pub struct Plan {
     pub outlook: BTreeMap<NodeId, Outlook>,
     /// What cannot leave the nodes that are drained.
     pub blocked: BTreeMap<NodeId, Blocked>,
+    /// The volumes with a new placement, of which no copy can move there now.
+    pub blocked_relocations: BTreeMap<VolumeId, Obstacle>,
     /// How many copies are on lost nodes, and are still needed there.
     pub lost: usize,
     /// Why nothing is rebuilt.
@@ -136,7 +140,10 @@ pub fn plan(state: &State, situation: &Situation<'_>) -> Plan {
     let is_quiet = |node: &Node| node.health.is_online() && !node.is_drained();
     let lacks_copies = weak_volumes(state, situation).next().is_some();
     let crowded = spread::volumes(state, situation);
-    let may_move = situation.balances || !crowded.is_empty() || !state.index.local.is_empty();
+    let may_move = situation.balances
+        || !crowded.is_empty()
+        || !state.index.local.is_empty()
+        || !state.index.relocating.is_empty();
     let all_work = situation.failed.is_empty()
         && situation.useless.is_empty()
         && !situation.conditions.values().any(Condition::is_faulty);
@@ -158,6 +165,7 @@ pub fn plan(state: &State, situation: &Situation<'_>) -> Plan {
     places.begin_moves();
     plan.begin_all(state, situation, moves, &mut places);
     if plan.outage.is_none() {
+        relocation::plan(state, situation, &mut places, &mut plan);
         spread::plan(state, situation, &crowded, &mut places, &mut plan);
     }
     // What cannot be repaired or moved now does not keep others from being moved.

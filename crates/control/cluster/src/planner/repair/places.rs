@@ -2,7 +2,7 @@
 
 use super::{Obstacle, Situation, Trust, has_steward};
 use crate::crowding::Domain;
-use crate::labels::{Labels, Placement};
+use crate::labels::Labels;
 use crate::node::{Mode, Node};
 use crate::planner::filesystems::Filesystems;
 use crate::planner::placement::{self, Beside, NodeLoad};
@@ -45,7 +45,7 @@ pub(super) struct Places<'a> {
 
 impl<'a> Places<'a> {
     pub(super) fn new(state: &'a State, situation: &'a Situation<'a>) -> Self {
-        let mut nodes = placement::loads(state, situation.candidates, &Placement::default());
+        let mut nodes = placement::loads_in_all_pools(state, situation.candidates);
         nodes.sort_by_key(|load| load.node);
         let (into, from) = (BTreeMap::new(), BTreeMap::new());
         let is_kept = |node: &&Node| {
@@ -129,10 +129,7 @@ impl<'a> Places<'a> {
 
     /// Whether a node has the volume's labels, and is on a machine without a copy.
     fn suits(state: &State, volume: &Volume, beside: &Beside<'_>, load: &NodeLoad) -> bool {
-        let has_labels = || {
-            volume.settings.placement.on.is_empty()
-                || volume.settings.placement.allows(&state.nodes()[&load.node])
-        };
+        let has_labels = || volume.settings.placement.allows(&state.nodes()[&load.node]);
         !beside.nodes.contains(&load.node) && !beside.is_on(&load.machine) && has_labels()
     }
 
