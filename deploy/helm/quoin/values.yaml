@@ -30,6 +30,12 @@ useControlPlane: auto
 # Managers, storage nodes, gateways and movers use the machines' own network. That avoids the cost of an overlay, but no
 # NetworkPolicy protects them there: in an open cluster, whoever reaches their ports can read and write every volume.
 hostNetwork: false
+# Storage nodes announce their address in this network, for example 198.51.100.0/24. It needs hostNetwork, or Multus.
+# Except on OpenShift, their pods then need the security level `privileged`, to share sockets with their gateway.
+dataNetwork: ""
+# For the pods that talk to storage nodes: those, gateways, movers, drills, and the controller if it tracks changed
+# blocks. For example `k8s.v1.cni.cncf.io/networks: data`.
+podAnnotations: {}
 # Gateways, storage nodes, managers and movers start with the capability SYS_RESOURCE, so that a full page cache does not
 # throttle them, and give it up at once. Set this unless a policy holds their pods to the level `restricted` or `baseline`.
 ioFlusher: false
@@ -89,6 +95,22 @@ storage:
   tolerations: []
   resources:
     requests: {cpu: 100m, memory: 512Mi}
+
+# More disks, by the names of their pools. Each gets the StorageClass quoin-pool-NAME. For example:
+#   hdd:
+#     # The number of storage nodes. Each needs a machine of its own.
+#     replicas: 3
+#     # It is created if its parent exists. Instead of a directory, you can give `volume: {storageClass: st1, size: 1Ti}`.
+#     dataDir: /var/mnt/hdd/quoin
+#     # Only with hostNetwork: the port for data. The next one serves health and metrics.
+#     port: 7510
+#     # The rest is optional. The class is otherwise like the class quoin.
+#     storageClass: {create: true, replicas: 2, minReplicas: 1}
+#     names: {}
+#     settings: {}
+#     # This, tolerations, resources, priorityClassName and zoneLabel replace those of `storage`.
+#     nodeSelector: {disks: large}
+pools: {}
 
 # docs/setup/sizing.md says how much memory each role can need.
 # Do not limit the memory of the gateway or of attach: the kernel needs both to write back data when memory is short.

@@ -30,6 +30,10 @@ storage:
     scrub_interval: 168h
     busy_poll: 100us
     tcp_congestion_control: reno
+pools:
+  hdd: {replicas: 5, dataDir: "/mnt/it's #2/$(DISK)/", port: 7510, settings: {capacity: 1099511627776}}
+dataNetwork: 198.51.100.0/24
+podAnnotations: {example.net/networks: '[{"name": "data"}]'}
 gateway:
   settings:
     connections_max: 4096

@@ -8,6 +8,7 @@ mod manual;
 mod monitoring;
 mod pack;
 mod pods;
+mod pools;
 pub(crate) mod shares;
 mod values;
 
@@ -43,6 +44,7 @@ pub(crate) fn check(program: &Path) -> Result<(), String> {
     workspace::empty_dir(&scratch)?;
     let mut results = vec![values::check(&scratch), identity::check_rendering(), monitoring::check(&scratch)];
     results.extend([shares::check_values(), images::check_packed(&scratch), images::check_sidecars()]);
+    results.push(pools::check_values());
     for file in values_files()? {
         results.push(check_values_file(&file, program, &scratch).map_err(at(&file)));
     }
@@ -101,6 +103,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     }
     pods::check_metrics(&objects)?;
     pods::check_flushers(&objects, &workspace::read(file)?)?;
+    pools::check(&objects)?;
     shares::check(&objects)?;
     identity::check(&objects)?;
     backups::check_secrets(&objects)?;

@@ -1,6 +1,6 @@
 //! Checks what schemas cannot: that the names in a workload refer to something, and that it can be upgraded safely.
 
-use super::{ensure, items, shares, text};
+use super::{ensure, items, pools, shares, text};
 use serde_json::{Value, json};
 
 pub(super) const PROBES: [&str; 3] = ["startupProbe", "livenessProbe", "readinessProbe"];
@@ -22,14 +22,16 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
     ensure(surge.is_null(), "an upgrade continues before a new pod has shown that it works")?;
     containers(workload).try_for_each(check_reactions)?;
     if workload["kind"] == "DaemonSet" {
-        return ensure(pod["tolerations"] == json!([{"operator": "Exists"}]), "a taint can evict its pods");
+        let stays = pod["tolerations"] == json!([{"operator": "Exists"}]);
+        return ensure(stays || pools::makes_dirs(workload), "a taint can evict its pods");
     }
     if shares::is_server(workload) {
         return shares::check_server(workload);
     }
+    // The sockets are an exception, and `pools` checks that only a data network brings them.
     let is_restricted = pod["securityContext"]["runAsNonRoot"] == true
         && pod["securityContext"]["seccompProfile"]["type"] == "RuntimeDefault"
-        && items(&pod["volumes"]).all(|volume| volume["hostPath"].is_null())
+        && items(&pod["volumes"]).all(|volume| volume["hostPath"].is_null() || volume["name"] == "sockets")
         && containers(workload).all(|container| {
             let security = &container["securityContext"];
             security["allowPrivilegeEscalation"] == false
@@ -44,7 +46,10 @@ fn is_on_the_way_to_disk(container: &Value) -> bool {
 
 fn is_flusher(container: &Value) -> bool {
     let capabilities = &container["securityContext"]["capabilities"];
-    is_on_the_way_to_disk(container) && *capabilities == json!({"drop": ["ALL"], "add": ["SYS_RESOURCE"]})
+    let opens_sockets =
+        container["name"] == "gateway" && pools::flag(container, "--local-sockets=").is_some();
+    let added = if opens_sockets { json!(["SYS_RESOURCE", "DAC_OVERRIDE"]) } else { json!(["SYS_RESOURCE"]) };
+    is_on_the_way_to_disk(container) && *capabilities == json!({"drop": ["ALL"], "add": added})
 }
 
 /// Checks which roles may become flushers, given the text of the values.

@@ -41,6 +41,23 @@ hostNetwork: {{ .Values.hostNetwork }}
 dnsPolicy: {{ ternary "ClusterFirstWithHostNet" "ClusterFirst" .Values.hostNetwork }}
 {{- end -}}
 
+{{/* Follows the annotations of a pod that talks to storage nodes, and so may need a second network. */}}
+{{- define "quoin.podAnnotations" -}}
+{{- with omit (.Values.podAnnotations | default dict) "kubectl.kubernetes.io/default-container" "checksum/config" -}}
+{{ toYaml . | nindent 8 }}
+{{- end -}}
+{{- end -}}
+
+{{/*
+The directory with the sockets of a machine's storage nodes, if they have any. An address in the data network can vanish
+with its link, and a gateway must still reach the copies on its own machine. OpenShift gives storage nodes no host path.
+*/}}
+{{- define "quoin.localSockets" -}}
+{{- if and .Values.dataNetwork (not .Values.openshift.enabled) -}}
+/run/quoin/storage/sockets
+{{- end -}}
+{{- end -}}
+
 {{/* With quoin.confined on its containers, the pod passes the security level `restricted`. */}}
 {{- define "quoin.restricted" -}}
 securityContext:
@@ -70,6 +87,11 @@ through the program's file. OpenShift allows it only with the SCC that the Daemo
 {{- $context := include "quoin.confined" . | fromYaml -}}
 {{- if and $values.ioFlusher (or (eq (last .) "gateway") (not $values.openshift.enabled)) -}}
   {{- $_ := set $context.securityContext.capabilities "add" (list "SYS_RESOURCE") -}}
+{{- end -}}
+{{- /* The storage nodes' sockets belong to another user. */ -}}
+{{- if and (eq (last .) "gateway") (include "quoin.localSockets" (first .)) -}}
+  {{- $capabilities := $context.securityContext.capabilities -}}
+  {{- $_ := set $capabilities "add" (append ($capabilities.add | default list) "DAC_OVERRIDE") -}}
 {{- end -}}
 {{ toYaml $context }}
 {{- end -}}
@@ -185,9 +207,9 @@ readinessProbe:
   timeoutSeconds: 3
 {{- end -}}
 
-{{/* What both StatefulSets have. Takes the root and the component. */}}
+{{/* What all StatefulSets have. Takes the component's values and its name. */}}
 {{- define "quoin.statefulSet" -}}
-{{- $volume := (get (first .).Values (last .)).volume -}}
+{{- $volume := (first .).volume -}}
 serviceName: quoin-{{ last . }}
 {{- /* Managers are numbered from 1, and none is ready before the others run. Updates still go one by one. */}}
 ordinals: {start: 1}

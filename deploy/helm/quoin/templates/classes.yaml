@@ -1,10 +1,27 @@
 {{- $class := .Values.storageClass }}
 {{- $layout := include "quoin.layout" . | fromJson }}
+{{- $classes := dict }}
 {{- if $class.create }}
 {{- if gt (int $layout.minCopies) (int $layout.copies) }}
   {{- fail (printf "storageClass.minReplicas is %s, but volumes have only %s copies" $layout.minCopies $layout.copies) }}
 {{- end }}
-{{- range $name, $policy := dict "quoin" "Delete" "quoin-retain" "Retain" }}
+{{- $classes = dict "quoin" $layout "quoin-retain" $layout }}
+{{- end }}
+{{- range $component, $pool := include "quoin.pools" . | fromJson }}
+  {{- $own := $pool.storageClass | default dict }}
+  {{- if dig "create" $class.create $own }}
+    {{- /* The copies do not follow the pool's size, because the parameters of a class cannot change when it grows. */}}
+    {{- $copies := $own.replicas | default $layout.copies | toString }}
+    {{- $min := $own.minReplicas | default (ternary $layout.minCopies "majority" (empty $own.replicas)) | toString }}
+    {{- if gt (int $copies) (int $pool.replicas) }}
+      {{- fail (printf "pools.%s has too few storage nodes for %s copies: raise its replicas, or set its storageClass.replicas" $pool.pool $copies) }}
+    {{- else if gt (int $min) (int $copies) }}
+      {{- fail (printf "pools.%s.storageClass.minReplicas is %s, but volumes have only %s copies" $pool.pool $min $copies) }}
+    {{- end }}
+    {{- $_ := set $classes (print "quoin-" $component) (dict "pool" $pool.pool "copies" $copies "minCopies" $min) }}
+  {{- end }}
+{{- end }}
+{{- range $name, $volumes := $classes }}
 ---
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
@@ -15,20 +32,22 @@ metadata:
     storageclass.kubernetes.io/is-default-class: "true"
   {{- end }}
 provisioner: csi.quoin.io
-reclaimPolicy: {{ $policy }}
+reclaimPolicy: {{ ternary "Retain" "Delete" (eq $name "quoin-retain") }}
 allowVolumeExpansion: true
 volumeBindingMode: WaitForFirstConsumer
 parameters:
-  replicas: {{ quote $layout.copies }}
-  {{- if ne $layout.minCopies "majority" }}
-  minReplicas: {{ quote $layout.minCopies }}
+  {{- with $volumes.pool }}
+  pool: {{ quote . }}
+  {{- end }}
+  replicas: {{ quote $volumes.copies }}
+  {{- if ne $volumes.minCopies "majority" }}
+  minReplicas: {{ quote $volumes.minCopies }}
   {{- end }}
   durability: {{ $class.durability }}
   {{- with $class.encrypt }}
   encrypt: {{ quote . }}
   {{- end }}
   csi.storage.k8s.io/fstype: {{ $class.fsType }}
-{{- end }}
 {{- end }}
 {{- if include "quoin.snapshots" . }}
 {{- if include "quoin.makesClass" (list . "snapshot" "VolumeSnapshotClass" "quoin") }}
@@ -74,7 +93,7 @@ driver: csi.quoin.io
 deletionPolicy: Delete
 {{- end }}
 {{- end }}
-{{- range $role, $_ := include "quoin.localDirs" . | fromJson }}
+{{- range $role, $_ := include "quoin.localClasses" . | fromJson }}
 ---
 # Only for Quoin's own pods. The operator gives each claim a local volume, which keeps the pod where its data is.
 apiVersion: storage.k8s.io/v1

@@ -1,7 +1,7 @@
 {{- $any := include "quoin.anyAddress" . -}}
 {{- $secure := include "quoin.secure" . -}}
 {{- $localClasses := list -}}
-{{- range $role, $dir := include "quoin.localDirs" . | fromJson -}}
+{{- range $role, $dir := include "quoin.localClasses" . | fromJson -}}
   {{- $localClasses = append $localClasses (printf "quoin-local-%s=%s" $role $dir) -}}
 {{- end -}}
 apiVersion: apps/v1
@@ -19,6 +19,9 @@ spec:
       labels: {{ include "quoin.selector" "controller" }}
       annotations:
         kubectl.kubernetes.io/default-container: controller
+        {{- if .Values.snapshots.metadataSecret }}
+        {{- include "quoin.podAnnotations" . }}
+        {{- end }}
     spec:
       serviceAccountName: quoin-controller
       {{- include "quoin.pod" (list . .Values.controller) | nindent 6 }}

@@ -3,6 +3,9 @@
 {{- if include "quoin.repositories" . | fromJson }}
   {{- $_ := set $policies "mover" "AlwaysAllow" }}
 {{- end }}
+{{- range $component, $_ := include "quoin.pools" . | fromJson }}
+  {{- $_ := set $policies $component $policies.storage }}
+{{- end }}
 {{- range $component, $policy := $policies }}
 ---
 apiVersion: policy/v1

@@ -20,6 +20,9 @@ spec:
       template:
         metadata:
           labels: {{ include "quoin.selector" "drill" }}
+          {{- with $.Values.podAnnotations }}
+          annotations: {{ toJson . }}
+          {{- end }}
         spec:
           restartPolicy: Never
           serviceAccountName: quoin-{{ if $secure }}drill{{ else }}node{{ end }}

@@ -11,7 +11,7 @@ metadata:
   {{- include "quoin.metadata" (list . "manager") | nindent 2 }}
 spec:
   replicas: {{ $replicas }}
-  {{- include "quoin.statefulSet" (list . "manager") | nindent 2 }}
+  {{- include "quoin.statefulSet" (list .Values.manager "manager") | nindent 2 }}
   template:
     metadata:
       labels: {{ include "quoin.selector" "manager" }}

@@ -42,6 +42,7 @@ spec:
       annotations:
         # A mover reads its Secrets again by itself, but not its file, and a role is only given to new pods.
         checksum/config: {{ list $config $backup.serviceAccountAnnotations | toJson | sha256sum | quote }}
+        {{- include "quoin.podAnnotations" . }}
     spec:
       serviceAccountName: quoin-mover
       automountServiceAccountToken: false

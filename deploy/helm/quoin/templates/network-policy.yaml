@@ -1,4 +1,8 @@
 {{- if .Values.networkPolicy.enabled -}}
+{{- $admin := list 7401 7411 7421 7431 7441 7451 7471 -}}
+{{- range include "quoin.pools" . | fromJson -}}
+  {{- $admin = append $admin (add1 .port | int) | uniq -}}
+{{- end -}}
 # In an open cluster, only this keeps other pods away from the data. In a secure one, it is a second barrier.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -21,7 +25,7 @@ spec:
     - ports: [{port: 7480}]
     {{- end }}
     # The admin ports only serve health and metrics.
-    - ports: [{port: 7401}, {port: 7411}, {port: 7421}, {port: 7431}, {port: 7441}, {port: 7451}, {port: 7471}]
+    - ports: [{port: {{ join "}, {port: " $admin }}}]
       {{- with .Values.networkPolicy.metricsFrom }}
       from: {{ toJson . }}
       {{- end }}

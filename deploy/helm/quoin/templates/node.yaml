@@ -22,6 +22,7 @@ spec:
       labels: {{ include "quoin.selector" "node" }}
       annotations:
         kubectl.kubernetes.io/default-container: node
+        {{- include "quoin.podAnnotations" . }}
     spec:
       serviceAccountName: quoin-node
       automountServiceAccountToken: false
@@ -61,6 +62,9 @@ spec:
             - --listen=unix:///run/quoin/nbd.sock
             - --socket-mode=0600
             - --admin-listen={{ $any }}:7421
+            {{- with include "quoin.localSockets" . }}
+            - --local-sockets={{ . }}
+            {{- end }}
             {{- if $keys }}
             - --keys-dir=/etc/quoin/keys
             {{- end }}

@@ -1,4 +1,8 @@
-{{- range $component, $port := dict "manager" 7400 "storage" 7410 }}
+{{- $ports := dict "manager" 7400 "storage" 7410 }}
+{{- range $component, $pool := include "quoin.pools" . | fromJson }}
+  {{- $_ := set $ports $component $pool.port }}
+{{- end }}
+{{- range $component, $port := $ports }}
 ---
 apiVersion: v1
 kind: Service
