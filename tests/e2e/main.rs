@@ -19,6 +19,7 @@ mod copies;
 mod crashes;
 mod csi_controller;
 mod csi_node;
+mod csi_pools;
 mod csi_sources;
 mod dev_cluster;
 mod direct_io;

@@ -21,6 +21,7 @@ mod lists;
 mod metadata;
 mod names;
 mod parameters;
+mod pool;
 mod publications;
 mod read_only;
 mod repository;

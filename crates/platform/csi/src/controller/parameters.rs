@@ -1,6 +1,8 @@
 //! The parameters of StorageClasses and VolumeAttributesClasses, and requested sizes.
 
+use super::pool;
 use crate::v1::CapacityRange;
+use quoin_api::pools;
 use quoin_api::v1::{Placement, Volume};
 use quoin_attach::Readahead;
 use quoin_cluster::commands::changed_limits;
@@ -19,6 +21,7 @@ const ALL: &[&str] = &[
     "replicas",
     "durability",
     "minReplicas",
+    "pool",
     "on",
     "local",
     "clone",
@@ -28,7 +31,7 @@ const ALL: &[&str] = &[
     "burst",
     "readahead",
 ];
-const MUTABLE: &[&str] = &["replicas", "minReplicas", "durability", "iops", "bandwidth", "burst"];
+const MUTABLE: &[&str] = &["replicas", "minReplicas", "durability", "iops", "bandwidth", "burst", "pool"];
 
 /// What a class asks for.
 #[derive(Default, PartialEq, Debug)]
@@ -38,6 +41,8 @@ pub(super) struct Parameters {
     pub(super) limits: IoLimitsChange,
     /// 0 is a majority.
     pub(super) min_replicas: Option<u32>,
+    pub(super) pool: Option<String>,
+    /// For a new volume. It includes the pool.
     pub(super) placement: Option<Placement>,
     /// Whether a clone gets its own copy of everything in the background.
     pub(super) flatten: bool,
@@ -65,6 +70,7 @@ impl Parameters {
             on: given("on").map(|(_, text)| labels(text)).transpose()?.unwrap_or_default(),
             local: parse(given("local"), "true or false")?.unwrap_or(false),
         };
+        let pool = given("pool").map(|(_, text)| pool_name(text)).transpose()?;
         let read = Self {
             replicas: parse(given("replicas"), "a number")?,
             durability: parse(given("durability"), "flush or write-through")?,
@@ -77,7 +83,8 @@ impl Parameters {
                 Some((_, text)) if text.trim() == "majority" => Some(0),
                 number => parse(number, "a number from 1, or majority")?.map(NonZeroU32::get),
             },
-            placement: Some(placement).filter(|wanted| *wanted != Placement::default()),
+            placement: pool::placement(placement, pool.as_deref().unwrap_or(pools::DEFAULT)),
+            pool,
             flatten: given("clone").map_or(Ok(false), |(_, text)| is_full(text))?,
             encrypt: parse(given("encrypt"), "the name of a key, like tenant-a")?,
             readahead: parse(given("readahead"), "a multiple of 4KiB, from 0 to 64MiB")?,
@@ -99,7 +106,7 @@ impl Parameters {
             && self.durability.unwrap_or_default() == volume.durability().or_default()
             && IoLimits::default().with(self.limits) == volume.io_limits()
             && self.min_replicas.unwrap_or(0) == volume.min_replicas
-            && self.placement == volume.placement
+            && is_local(self.placement.as_ref()) == is_local(volume.placement.as_ref())
             && self.is_encrypted_enough(volume)
     }
 
@@ -109,7 +116,7 @@ impl Parameters {
             && self.durability.is_none_or(|durability| durability == volume.durability().or_default())
             && volume.io_limits().with(self.limits) == volume.io_limits()
             && self.min_replicas.is_none_or(|min| min == volume.min_replicas)
-            && (self.placement.is_none() || self.placement == volume.placement)
+            && (!is_local(self.placement.as_ref()) || is_local(volume.placement.as_ref()))
             && self.is_encrypted_enough(volume)
     }
 
@@ -117,6 +124,17 @@ impl Parameters {
     fn is_encrypted_enough(&self, volume: &Volume) -> bool {
         self.encrypt.is_none() || !volume.wrapped_key.is_empty()
     }
+}
+
+/// All that is compared of a placement. A volume that has moved to another pool or other labels keeps its class.
+fn is_local(placement: Option<&Placement>) -> bool {
+    placement.is_some_and(|placement| placement.local)
+}
+
+fn pool_name(text: &str) -> Result<String> {
+    let refused = |why| Status::invalid_argument(format!("the parameter `pool` cannot be {text:?}: {why}"));
+    pools::check_name(text.trim()).map_err(refused)?;
+    Ok(text.trim().to_owned())
 }
 
 /// Refuses unknown keys, except those that the sidecars add.
@@ -157,6 +175,11 @@ fn labels(text: &str) -> Result<Labels> {
         if labels.insert(key.trim().to_owned(), value.trim().to_owned()).is_some() {
             return Err(refused());
         }
+    }
+    if labels.contains_key(pools::LABEL) {
+        return Err(Status::invalid_argument(
+            "the parameter `on` cannot name a pool: use the parameter `pool`",
+        ));
     }
     valid(rules::check_labels(&labels)).map(|()| labels)
 }
@@ -210,6 +233,8 @@ mod tests {
             (("bandwidth", "1Gbps"), "125MiB"),
             (("burst", "5"), "5s"),
             (("readahead", "128"), "4KiB"),
+            (("pool", "Hard disks"), "`pool`"),
+            (("on", "quoin.io/pool=hdd"), "use the parameter `pool`"),
             (("on", "ssd"), "ssd=true"),
             (("on", "a=1,a=2"), "once"),
             (("on", "a=b c"), "label"),
@@ -221,6 +246,14 @@ mod tests {
             );
         }
         assert!(read(&[], &[("local", "true")]).unwrap_err().message().contains("VolumeAttributesClass"));
+    }
+
+    #[test]
+    fn attributes_replace_the_pool_of_a_class_and_keep_its_labels() {
+        let class = read(&[("pool", "hdd"), ("on", "rack=7")], &[("pool", " nvme")]).unwrap();
+        let on = class.placement.unwrap().on;
+        assert_eq!((pools::of(&on), on["rack"].as_str()), ("nvme", "7"));
+        assert_eq!(read(&[("pool", "hdd")], &[("pool", "default")]).unwrap().placement, None);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::parameters::{Parameters, sizes, valid};
 use super::source::{Origin, Source};
-use super::{ask, capacity, if_found, lists, names, read_only, refused_with};
+use super::{ask, capacity, if_found, lists, names, pool, read_only, refused_with};
 use crate::v1::*;
 use crate::{Access, Claim, DELETED_LABEL, Deadline, HoldHandle, READAHEAD_LABEL, VolumeHandle, required};
 use quoin_api::v1 as api;
@@ -297,6 +297,16 @@ pub(super) async fn modify(
     let mut volume = handle.get(&managers).await?;
     let wanted = Parameters::read_for(volume.replicas, &Default::default(), &request.mutable_parameters)?;
     let limits = wanted.limits_after(volume.io_limits())?;
+    if let Some(pool) = &wanted.pool {
+        let other_number = wanted.replicas.filter(|replicas| !has_reached(&volume, *replicas));
+        if let Some(replicas) = other_number {
+            pool::check(&managers, &volume, pool, replicas).await?;
+        }
+        // It moves with the lower number of copies, for which both pools have enough machines.
+        if other_number.is_none_or(|replicas| replicas > volume.replicas) {
+            volume = pool::move_to(&managers, volume, pool).await?;
+        }
+    }
     if let Some(replicas) = wanted.replicas.filter(|replicas| !is_heading_for(&volume, *replicas)) {
         let min = wanted.min_replicas.unwrap_or(volume.min_replicas);
         valid(rules::check_min_replicas(Some(min).filter(|min| *min > 0), replicas))?;
@@ -335,6 +345,9 @@ pub(super) async fn modify(
     while concerns_gateway && volume.gateway_behind(changed).is_some() {
         deadline.pause("the volume's gateway has not reported that it uses the new settings").await?;
         volume = handle.get(&managers).await?;
+    }
+    if let Some(pool) = &wanted.pool {
+        pool::move_to(&managers, volume, pool).await?;
     }
     Ok(ControllerModifyVolumeResponse {})
 }
