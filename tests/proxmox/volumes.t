@@ -17,7 +17,8 @@ subtest 'configuration' => sub {
         is plugin->api, $host == 16 ? 15 : $host, "interface $host";
     }
     ok config(shared => 0)->{shared}, 'always shared';
-    ok plugin->options->{on} && !plugin->properties->{on}, 'no option is defined twice';
+    ok plugin->options->{$_} && !plugin->properties->{$_}, "$_ is not defined twice" for qw(on pool);
+    like failure { config(pool => 'rpool/data') }, qr/not a valid pool/, 'pools';
     like failure { config(prefix => $_) }, qr/not a valid prefix/, "prefix $_" for qw(../ -a/ a/../ a);
     like failure { config(on => 'ssd') }, qr/not a valid label/, 'labels';
     like failure { plugin->activate_storage('fast', config(identity => '/missing')) }, qr/quoin login/, 'no identity';
@@ -40,6 +41,7 @@ subtest 'creating, listing and growing' => sub {
 
     plugin->alloc_image('b', config(prefix => 'fast/b/', copies => 2, 'min-copies' => 1, local => 1), 100, 'raw', '', 4);
     is join(' ', show("b/$disk")->@{qw(replicas min_replicas local shared)}), '2 1 1 1', 'options';
+    like failure { plugin->alloc_image('fast', config(pool => 'hdd'), 100, 'raw', '', 4) }, qr/hdd.*default/s, 'no such pool';
     is listed(), "fast:$disk", 'only its own disks';
     is listed(10) . listed(undef, ['fast:vm-100-disk-1']), '', 'filters';
     is scalar(grep { tainted($_) } values call('list_images')->[0]->%*), 0, 'untainted';
@@ -135,6 +137,10 @@ subtest 'status' => sub {
     ok $is_active && $free > 0 && $total == $free + $used, 'active';
     is int((plugin->status('fast', config(copies => 1)))[1] / 3), $free, 'divided by the copies';
     is_deeply [plugin->status('fast', config(on => 'ssd=true'))], [0, 0, 0, 1], 'only nodes with the labels';
+
+    push $nodes->{nodes}->@*, { $nodes->{nodes}[0]->%*, pool => 'hdd', used_bytes => 1, free_bytes => 4 };
+    is_deeply [plugin->status('fast', config(pool => 'hdd', copies => 1))], [5, 4, 1, 1], 'only nodes of its pool';
+    is((call('status'))[1], $free, 'the default pool does not count them');
 };
 
 done_testing;

@@ -1,6 +1,6 @@
 package PVE::Storage::Plugin;
 
-# What the plugin needs of Proxmox's base class. It also plays another plugin, which has an option called `on`.
+# What the plugin needs of Proxmox's base class. It also plays another plugin, which has the options `on` and `pool`.
 
 use v5.36;
 
@@ -9,7 +9,7 @@ use List::Util qw(first);
 sub lookup_types (@) { return ['other'] }
 sub lookup (@) { return __PACKAGE__ }
 sub plugindata (@) { return {} }
-sub properties (@) { return { on => {} } }
+sub properties (@) { return { on => {}, pool => {} } }
 sub check_config ($class, $storeid, $config, @) { return {%$config} }
 
 sub find_free_diskname ($class, $storeid, $scfg, $vmid, @) {

@@ -36,6 +36,7 @@ my $DETACH_WAIT = '--wait=45s';
 
 my $WORD = qr/\w[\w.-]*/ax;
 my $PREFIX = qr{(?:$WORD/)+}x;
+my $POOL = qr/[a-z0-9](?:[a-z0-9-]{0,18}[a-z0-9])?/x;
 my $DISK = qr/(vm|base)-([1-9][0-9]*)-$WORD/x;
 
 # The kinds of image that have each feature.
@@ -52,6 +53,7 @@ my %PROPERTIES = (
     prefix => { type => 'string', description => "How the names of the Quoin volumes begin. It ends with '/'." },
     copies => { type => 'integer', minimum => 1, description => 'How many copies a new disk has.' },
     'min-copies' => { type => 'integer', minimum => 1, description => 'How many copies a new disk needs to work.' },
+    pool => { type => 'string', description => 'The pool of new disks.' },
     on => { type => 'string', description => 'Place new disks on storage nodes with these labels: KEY=VALUE,...' },
     local => { type => 'boolean', description => 'Keep one copy of a new disk on the node that uses it.' },
     encrypt => { type => 'string', description => 'Encrypt new disks with the key of this name.' },
@@ -98,6 +100,7 @@ sub check_config ($class, $storeid, $config, $create, @rest) {
     my $scfg = $class->SUPER::check_config($storeid, $config, $create, @rest);
     $scfg->{prefix} = checked($scfg->{prefix} // "$storeid/", $PREFIX, "prefix, such as 'pve/'") if $create;
     $scfg->{shared} = 1;
+    _pool($scfg);
     _labels($scfg);
     return $scfg;
 }
@@ -138,10 +141,16 @@ sub status ($class, $storeid, $scfg, @) {
         return (0, 0, 0, 0);
     }
     my @nodes = grep { $_->{health} eq 'online' && _has_labels($_, _labels($scfg)) } $list->{nodes}->@*;
+    @nodes = grep { _pool($_) eq _pool($scfg) } @nodes;
     my $copies = number($scfg->{copies} // $DEFAULT_COPIES);
     my $used = int(sum0(map { number($_->{used_bytes}) } @nodes) / $copies);
     my $free = int(sum0(map { number($_->{free_bytes} // 0) } @nodes) / $copies);
     return ($used + $free, $free, $used, 1);
+}
+
+# The pool of a storage, or of a storage node.
+sub _pool ($object) {
+    return checked($object->{pool} // 'default', $POOL, "pool, such as 'hdd'");
 }
 
 sub _labels ($scfg) {
@@ -253,6 +262,7 @@ sub clone_image ($class, $scfg, $storeid, $source, $vmid, $snapshot = undef, @) 
 
 sub _create ($scfg, $name, @flags) {
     push @flags, map { "--$_=$scfg->{$_}" } grep { $scfg->{$_} } qw(copies min-copies on encrypt);
+    push @flags, '--pool=' . _pool($scfg) if defined $scfg->{pool};
     push @flags, '--local' if $scfg->{local};
     return _ask($scfg, [qw(volume create), _volume($scfg, $name), '--shared', @flags]);
 }
