@@ -99,7 +99,7 @@ pub(crate) enum Command {
     Console(command::console::ConsoleArgs),
     /// Collect what is needed to ask for help, without keys or the data of volumes
     SupportBundle(command::support_bundle::BundleArgs),
-    /// Add or replace a disk, or examine one that is not in use
+    /// Add, replace or remove a disk, or examine one that is not in use
     Disk(WithClient<command::disk::Command>),
     #[command(flatten)]
     Attach(command::attach::Command),

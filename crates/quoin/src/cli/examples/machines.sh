@@ -25,6 +25,15 @@ quoin join --witness
 # Format an empty device, and store copies on it
 quoin disk add /dev/sdb
 
+# Keep a hard disk for the volumes that ask for its pool
+quoin disk add /dev/sdc --pool hdd
+
+# Move a disk's copies away, and take it out
+quoin disk remove /dev/sdb
+
+# Take out a dead disk, by the name of its storage node
+quoin disk remove host-1-sdb
+
 # Move this machine's copies away, and take it out
 quoin leave
 

@@ -16,6 +16,8 @@ use clap::Subcommand;
 pub(crate) enum Command {
     /// Format and mount a device of this machine, or take a directory, and start a storage node on it
     Add(install::disk::AddArgs),
+    /// Move the copies off a disk of this machine, remove its storage node, and unmount it. Nothing is erased
+    Remove(install::disk::remove::RemoveArgs),
     /// Move a node's copies away so that its disk can be replaced; those that cannot move are rebuilt on the new disk
     Replace(replace::ReplaceArgs),
     /// Verify everything on a disk, without changing it
@@ -30,6 +32,7 @@ pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     let WithClient { client, command } = args;
     match command {
         Command::Add(args) => block_on(install::disk::add(args, &client)),
+        Command::Remove(args) => block_on(install::disk::remove::run(args, &client)),
         Command::Replace(args) => answer(&client, async |client| replace::run(client, args).await),
         Command::Check(args) => check::run(&args, client.output),
         Command::Dump(args) => dump::run(&args),

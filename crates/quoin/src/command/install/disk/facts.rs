@@ -183,7 +183,7 @@ impl Facts<'_> {
         let record = self.record;
         let node = record.node(name);
         let is_free = |port: &u16| {
-            let at = format!("{}:{port}", record.address);
+            let at = format!("{}:{port}", record.data_host());
             record.disks.iter().all(|disk| disk.port != *port || disk.formatting.is_some())
                 && self.all.iter().all(|other| other.data_address != at || other.name == node)
                 && address::is_free(*port)

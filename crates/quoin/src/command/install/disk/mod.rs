@@ -1,8 +1,10 @@
-//! `quoin disk add`: formats and mounts a disk, and starts a storage node on it.
+//! `quoin disk add`: formats and mounts a disk, and starts a storage node on it. [`remove`] undoes that.
 
 mod facts;
 pub(super) mod mounts;
 mod plan;
+mod pool;
+pub(crate) mod remove;
 mod source;
 
 use super::host::{Host, output_of};
@@ -12,12 +14,13 @@ use super::{StepArgs, membership, ports, roles, settings};
 use crate::command::node::lookup;
 use crate::common_args::ClientArgs;
 use crate::failure::Failure;
-use crate::files::cannot;
+use crate::files::{self, cannot};
 use crate::transient;
 use crate::units::size::Size;
 use crate::view::words;
 use clap::Args;
 use facts::Facts;
+use quoin_api::pools;
 use quoin_api::v1::{Node, NodeHealth};
 use quoin_attach::filesystem::{Content, Kind};
 use quoin_types::identity::{Principal, Role};
@@ -28,7 +31,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 const TRANSIENT_HINT: &str = "that is enough for a trial; for real data, add a disk or a directory such as /srv/disk, \
-                              and take this one out with `quoin node remove`";
+                              and take this one out with `quoin disk remove`";
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
@@ -50,6 +53,9 @@ pub(crate) struct AddArgs {
     /// How much of it may be used [default: most of what is free on its filesystem]
     #[arg(long, value_name = "SIZE")]
     capacity: Option<Size>,
+    /// Keep it for the volumes that ask for this pool [default: the pool that its node has, or `default`]
+    #[arg(long, value_name = "NAME", value_parser = pool::read)]
+    pool: Option<String>,
     #[command(flatten)]
     steps: StepArgs,
 }
@@ -75,43 +81,72 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     let all = lookup::all(&client).await?;
     let (mut disk, retired) =
         Facts { args: &args, record: &record, source: &source, own: &found.nodes, all: &all }.decide()?;
-    let warning = transient::System::read().warning(Path::new(&source.path));
-    host.warn(warning.as_slice(), TRANSIENT_HINT);
-    for former in &retired {
-        retire(&host, former, &disk)?;
-    }
-    record
-        .disks
-        .retain(|known| known.formatting.is_none() && retired.iter().all(|former| former.name != known.name));
-    note(&host, &mut record, &disk)?;
-    if disk.formatting.take().is_some() {
-        make_filesystem(&host, &source, &disk)?;
-        note(&host, &mut record, &disk)?;
-    }
     let service = Service::Node(disk.name.clone());
     let name = record.node(&disk.name);
-    mounts::add(&host, &disk)?;
-    if !host.is_dry_run {
-        source.check_mounted(&service.data_dir())?;
-    }
+    let node = all.iter().find(|node| node.name == name);
+    let pool = match &args.pool {
+        Some(pool) => pool::check(&host, &client, pool, node).await.map(|()| pool.clone())?,
+        None => pool::present(&disk, node)?,
+    };
+    disk.pool = (pool != pools::DEFAULT).then(|| pool.clone());
+    let warning = transient::System::read().warning(Path::new(&source.path));
+    host.warn(warning.as_slice(), TRANSIENT_HINT);
+    let rotating =
+        pool::warn_of_rotation(&source, &pool, &record, &found.nodes).filter(|_| args.pool.is_none());
+    host.warn(rotating.as_slice(), pool::ROTATING_HINT);
+    prepare(&host, &mut record, &source, &mut disk, &retired)?;
     let unlabelled = label(&host, &source, &service.data_dir());
     membership::admit(&host, &record, &service, &Principal::new(Role::StorageNode, &name)).await?;
     roles::update_managers(&host, &found.managers)?;
+    if args.pool.is_some() {
+        let is_changed = change_setting(&host, &service, "pool", disk.pool.as_deref())?;
+        if is_changed || node.is_some_and(|node| node.pool() != pool) {
+            host.run("systemctl", &["stop", &service.unit()])?;
+        }
+    }
     service.configure(&host, &settings::node(&record, &disk, &found.managers))?;
     service.start(&host).await?;
     disk.is_added = true;
     note(&host, &mut record, &disk)?;
     let all = host.until(async || lookup::all(&client).await).await?;
+    let node = all.iter().find(|node| node.name == name).filter(|_| !host.is_dry_run);
+    // It may have got a copy since the check.
+    node.filter(|_| args.pool.is_some()).map_or(Ok(()), |node| pool::check_is_in(node, &pool))?;
+    let pool = node.map_or(pool.as_str(), Node::pool);
     let closed = ports::check(&host, &record).await;
     let directory = service.data_dir().display().to_string();
-    let next = ports::reminder(&closed).to_owned() + &next_step(&all, found.has_witness);
-    let warnings: Vec<String> = warning.into_iter().chain(unlabelled).chain(closed).collect();
+    let next = ports::reminder(&closed).to_owned() + &next_step(&all, pool, found.has_witness);
+    let warnings: Vec<String> = warning.into_iter().chain(rotating).chain(unlabelled).chain(closed).collect();
     let text = format!("Storage node {name} runs on {}, at port {}.\n{next}", source.path, disk.port);
-    let address = format!("{}:{}", record.address, disk.port);
+    let address = node
+        .map_or_else(|| format!("{}:{}", record.data_host(), disk.port), |node| node.data_address.clone());
     host.finish(
         &text,
-        json!({ "node": name, "directory": directory, "address": address, "warnings": warnings }),
+        json!({ "node": name, "directory": directory, "address": address, "pool": pool, "warnings": warnings }),
     )
+}
+
+/// Puts the disk in the place of those that are retired, formats it if that is due, and mounts it.
+fn prepare(
+    host: &Host,
+    record: &mut Record,
+    source: &Source,
+    disk: &mut Disk,
+    retired: &[Disk],
+) -> Result<(), Failure> {
+    for former in retired {
+        retire(host, former, disk)?;
+    }
+    record
+        .disks
+        .retain(|known| known.formatting.is_none() && retired.iter().all(|former| former.name != known.name));
+    note(host, record, disk)?;
+    if disk.formatting.take().is_some() {
+        make_filesystem(host, source, disk)?;
+        note(host, record, disk)?;
+    }
+    mounts::add(host, disk)?;
+    if host.is_dry_run { Ok(()) } else { source.check_mounted(&mounts::point(&disk.name)) }
 }
 
 fn note(host: &Host, record: &mut Record, disk: &Disk) -> Result<(), Failure> {
@@ -120,16 +155,37 @@ fn note(host: &Host, record: &mut Record, disk: &Disk) -> Result<(), Failure> {
     record.save(host)
 }
 
-/// A node that gets a new disk keeps its file, which may have been edited, unless its capacity changes.
+/// A node that gets a new disk keeps its file, which may have been edited.
 fn retire(host: &Host, former: &Disk, next: &Disk) -> Result<(), Failure> {
     let service = Service::Node(former.name.clone());
     service.disable(host)?;
     mounts::remove(host, former)?;
-    if former.name == next.name && former.capacity_bytes == next.capacity_bytes {
-        Ok(())
-    } else {
-        host.delete(&service.file())
+    if former.name != next.name {
+        host.delete(&service.file())?;
+    } else if former.capacity_bytes != next.capacity_bytes {
+        change_setting(
+            host,
+            &service,
+            "capacity",
+            next.capacity_bytes.map(|bytes| bytes.to_string()).as_deref(),
+        )?;
     }
+    Ok(())
+}
+
+/// Sets or removes one setting, if the node has a file. Returns whether that is a change.
+fn change_setting(host: &Host, service: &Service, key: &str, value: Option<&str>) -> Result<bool, Failure> {
+    let path = service.file();
+    let Some(former) = files::read(&path)? else { return Ok(false) };
+    let is_other = |line: &&str| settings::get(line, key).is_none();
+    let text = match value {
+        Some(value) => settings::put(&former, key, &value.into()),
+        None => former.split_inclusive('\n').filter(is_other).collect(),
+    };
+    if text != former && host.step(format!("update `{key}` in {}", path.display())) {
+        files::replace(&path, &text)?;
+    }
+    Ok(text != former)
 }
 
 fn make_filesystem(host: &Host, source: &Source, disk: &Disk) -> Result<(), Failure> {
@@ -172,19 +228,22 @@ fn label(host: &Host, source: &Source, point: &Path) -> Option<String> {
     warning
 }
 
-fn next_step(nodes: &[Node], has_witness: bool) -> String {
+fn next_step(nodes: &[Node], pool: &str, has_witness: bool) -> String {
+    let nodes: Vec<&Node> = nodes.iter().filter(|node| node.pool() == pool).collect();
+    let flag = if pool == pools::DEFAULT { String::new() } else { format!(" --pool {pool}") };
+    let disk = if flag.is_empty() { "a disk".to_owned() } else { format!("a disk with{flag}") };
     let online = nodes.iter().filter(|node| node.health() == NodeHealth::Online);
     match online.map(|node| &node.machine).collect::<BTreeSet<_>>().len() {
-        0..2 if has_witness => "Next, add a disk on the other server.\n".to_owned(),
+        0..2 if has_witness => format!("Next, add {disk} on the other server.\n"),
         count @ 0..3 if !has_witness => format!(
-            "Next, add a disk on {}, so that volumes can have three copies.\n",
+            "Next, add {disk} on {}, so that volumes can have three copies.\n",
             words::count(3 - count, "more machine", "more machines")
         ),
         _ if nodes.iter().any(|node| node.replicas > 0) => {
             "`quoin status` shows the whole cluster.\n".to_owned()
         }
         _ => format!(
-            "Next, create a volume{}:\n  quoin volume create db --size 100GiB && quoin mount db /mnt/db\n",
+            "Next, create a volume{}:\n  quoin volume create db --size 100GiB{flag} && quoin mount db /mnt/db\n",
             if Service::Manager.file().exists() { "" } else { " on a manager's machine" }
         ),
     }
