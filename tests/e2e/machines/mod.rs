@@ -2,7 +2,10 @@
 
 mod alerts;
 mod by_hand;
+mod cable;
 mod check_config;
+mod disks;
 pub(crate) mod drill;
 mod install;
+mod networks;
 mod released;

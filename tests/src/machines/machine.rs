@@ -155,6 +155,19 @@ impl Machine {
         device
     }
 
+    /// Hands it one of the test's network interfaces, until it is switched off.
+    #[track_caller]
+    pub fn plug(&self, interface: &str) {
+        let Some(Boot::Container(container)) = &self.state().boot else {
+            panic!("{} is not a running container", self.name)
+        };
+        crate::run(
+            &mut program("ip", &["link", "set", interface, "netns", &container.init.to_string()]),
+            PATIENCE,
+        )
+        .ok();
+    }
+
     /// The devices of its disks, in the order in which they were added.
     pub fn disks(&self) -> Vec<String> {
         self.state().disks.iter().map(|disk| disk.device.clone()).collect()

@@ -29,7 +29,7 @@ pub(super) fn find(view: &View<'_>, machines: &Machines) -> Option<Finding> {
     let ports: BTreeSet<&str> =
         nodes.iter().filter_map(|node| Some(node.data_address.rsplit_once(':')?.1)).collect();
     let advice = format!(
-        "check the network, the `advertise` settings, and that the firewalls let in TCP {}; gateway {gateway} has tried {} ({error})",
+        "check the network that carries the data, the `advertise` settings, and that the firewalls let in TCP {}; gateway {gateway} has tried {} ({error})",
         named("port", ports),
         node.data_address
     );
