@@ -125,7 +125,10 @@ impl RelocateManager {
         rules::check_text(address, "address")?;
         let manager = state.managers.get_mut(&id).ok_or(Refusal::OtherManagers)?;
         let machines = state.security.machines.values_mut();
-        for machine in machines.filter(|known| known.manager > 0 && known.manager_address == manager.address)
+        // While managers swap addresses, two have the same one. Older versions go by that alone, and all must agree.
+        let is_its = |number| if state.format < Format::V8 { number > 0 } else { number == manager.number };
+        for machine in
+            machines.filter(|known| is_its(known.manager) && known.manager_address == manager.address)
         {
             address.clone_into(&mut machine.manager_address);
         }
