@@ -8,7 +8,6 @@ use crate::options::mover::MoverSettings;
 use crate::options::setting::Text;
 use crate::options::value::{HostPort, List, TlsMode, Value};
 use crate::options::{Settings as _, file};
-use quoin_disk::OsDir;
 use quoin_gateway_shell::ListenAddress;
 use quoin_keys::KeyStore;
 use quoin_rpc::known_file;
@@ -97,12 +96,12 @@ pub(crate) fn managers(dir: &Path) -> Result<Vec<String>, Failure> {
 }
 
 /// The managers that the gateway has heard of, on a machine whose files were written before later managers joined.
-fn learned(dir: &Path, configured: &[String]) -> Option<Vec<String>> {
+pub(crate) fn learned(dir: &Path, configured: &[String]) -> Option<Vec<String>> {
     if !dir.join(MACHINE_FILE).exists() {
         return None;
     }
     let gateway: Known = file::read(&dir.join("gateway.toml")).ok()?;
-    let known = known_file::load(&OsDir::open(gateway.data_dir?.0).ok()?);
+    let known = known_file::peek(Path::new(&gateway.data_dir?.0))?;
     let is_same_cluster =
         known.configured.iter().chain(&known.members).any(|address| configured.contains(address));
     is_same_cluster.then_some(known.members)

@@ -81,8 +81,13 @@ fn warn_of_other_modes(config: &quoin_gateway_shell::Config) {
 }
 
 /// Runs a mover until SIGTERM. It starts a thread for each job.
-pub(crate) fn mover(config: quoin_mover_shell::Config, logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn mover(mut config: quoin_mover_shell::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("mover", &config.name, logging)?;
+    // It has no directory in which to remember managers that have moved, but its machine's gateway has.
+    let mut learned =
+        crate::installed::learned(&crate::installed::dir(), &config.managers).unwrap_or_default();
+    learned.retain(|address| !config.managers.contains(address));
+    config.managers.extend(learned);
     // Writing back to a volume that is being restored reads from a mover.
     warn(become_flusher());
     let mut runtime = Builder::new_multi_thread();

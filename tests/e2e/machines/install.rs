@@ -3,37 +3,37 @@
 use quoin_e2e::machines::{Machine, Machines};
 use serde_json::{Value, json};
 
-const DISK_BYTES: u64 = 2 << 30;
-const VOLUME: &str = "'nbd+unix:///db?socket=/run/quoin/nbd.sock'";
+pub(super) const DISK_BYTES: u64 = 2 << 30;
+pub(super) const VOLUME: &str = "'nbd+unix:///db?socket=/run/quoin/nbd.sock'";
 const REPOSITORY: &str =
     "[repositories.local]\nurl = 'file:///var/lib/quoin/mover'\nkey_file = '/etc/quoin/local.key'\n";
 /// Prints what a command may have changed.
-const FILES: &str = "find /etc/quoin /etc/fstab /etc/systemd/system -printf '%p %s %T@\\n' 2>&1 | sort";
+pub(super) const FILES: &str = "find /etc/quoin /etc/fstab /etc/systemd/system -printf '%p %s %T@\\n' 2>&1 | sort";
 
-fn json_of(machine: &Machine, command: &str) -> Value {
+pub(super) fn json_of(machine: &Machine, command: &str) -> Value {
     machine.sh(&format!("quoin {command} --output json")).ok().json()
 }
 
-fn token_of(machine: &Machine, command: &str) -> String {
+pub(super) fn token_of(machine: &Machine, command: &str) -> String {
     json_of(machine, command)["token"].as_str().unwrap().to_owned()
 }
 
-fn join(machine: &Machine, token: &str) -> Value {
+pub(super) fn join(machine: &Machine, token: &str) -> Value {
     machine.sh_with_input("quoin join --output json", token).ok().json()
 }
 
-fn add_disk(machine: &Machine) -> Value {
+pub(super) fn add_disk(machine: &Machine) -> Value {
     json_of(machine, &format!("disk add {}", machine.add_disk(DISK_BYTES)))
 }
 
 #[track_caller]
-fn assert_refused(machine: &Machine, script: &str, reason: &str) {
+pub(super) fn assert_refused(machine: &Machine, script: &str, reason: &str) {
     let ran = machine.sh(script);
     assert!(ran.code != Some(0) && ran.stderr.contains(reason), "{script}: {}{}", ran.stdout, ran.stderr);
 }
 
 /// Three machines with a disk each, and a volume with data. Returns the token.
-fn install(machines: &Machines) -> String {
+pub(super) fn install(machines: &Machines) -> String {
     let first = machines.host(1);
     let token = token_of(first, "init");
     // This comes first, so that none of this machine's files names another manager.
@@ -51,7 +51,7 @@ fn install(machines: &Machines) -> String {
     token
 }
 
-fn assert_whole(machine: &Machine) {
+pub(super) fn assert_whole(machine: &Machine) {
     machine.until("quoin status --wait=30s");
     // The previous client's gateway may still have the volume.
     machine.until(&format!("nbdcopy {VOLUME} copy"));
@@ -161,7 +161,7 @@ fn token_of_name(admin: &Machine, name: &str) -> String {
 }
 
 /// Kills a command whenever it announces a new step, and repeats it until it gets through.
-fn interrupted(machine: &Machine, command: &str) -> String {
+pub(super) fn interrupted(machine: &Machine, command: &str) -> String {
     let script = r#"
         rm -f steps; mkfifo steps; : >seen; touch token
         for round in $(seq 40); do

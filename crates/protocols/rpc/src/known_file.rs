@@ -5,6 +5,7 @@ use crate::sealed;
 use quoin_api::v1::KnownManagers;
 use quoin_disk::Dir;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -22,6 +23,11 @@ pub fn load(dir: &dyn Dir) -> KnownManagers {
         }
         KnownManagers::default()
     })
+}
+
+/// Reads another process's file. Unlike [`load`], this needs no right to write it.
+pub fn peek(dir: &Path) -> Option<KnownManagers> {
+    sealed::decode(MAGIC, &std::fs::read(dir.join(NAME)).ok()?).ok()
 }
 
 /// Writes all news to the file, and then to `saved`.

@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use std::io::{self, IsTerminal};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
 
+pub(super) const MANAGER_PORT: u16 = 7400;
 const HINT: &str = "give the one at which the other machines reach it, with --address";
 
 #[derive(Debug)]
@@ -29,16 +30,61 @@ pub(super) fn read(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn choose(given: Option<&str>) -> Result<String, Failure> {
+/// Reads where a manager is, with or without its port.
+pub(super) fn read_manager(text: &str) -> Result<String, String> {
+    let with_port = |reason| HostPort::read(text).map(|address| address.0).map_err(|_| reason);
+    read(text.trim()).map(|host| format!("{host}:{MANAGER_PORT}")).or_else(with_port)
+}
+
+/// An address without its port.
+pub(super) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+/// `None` for a DNS name.
+pub(super) fn ip(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
+pub(super) fn is_own(host: &str) -> bool {
+    resolve(host).iter().any(|address| TcpListener::bind(address).is_ok())
+}
+
+/// Refuses a flag's address if it would not lead other machines to this one.
+pub(super) fn check_usable(host: &str, flag: &str) -> Result<(), Failure> {
+    let is_link_local = |address: &SocketAddr| match address.ip().to_canonical() {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    let found = resolve(host);
+    // A machine's own name often stands for a loopback address, but only on that machine.
+    let what = if ip(host).is_some_and(|ip| ip.to_canonical().is_loopback()) {
+        "a loopback address"
+    } else if !found.is_empty() && found.iter().all(is_link_local) {
+        "a link-local address"
+    } else if !is_own(host) {
+        "not an address of this machine"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::bad_usage(format!("{host} is {what}")).hint(format!(
+        "set up the network first, and give {flag} an address from `ip address show scope global`"
+    )))
+}
+
+pub(super) fn choose(given: Option<&str>, data_address: Option<&str>) -> Result<String, Failure> {
     if let Some(host) = given {
-        let is_own = resolve(host).iter().any(|address| TcpListener::bind(address).is_ok());
         let other = || Failure::bad_usage(format!("{host} is not an address of this machine")).hint(HINT);
-        return is_own.then(|| host.to_owned()).ok_or_else(other);
+        return is_own(host).then(|| host.to_owned()).ok_or_else(other);
     }
     let listed = output_of("ip", &["-json", "address", "show", "up"]).map_err(|failure| {
         Failure::failed(format!("cannot list this machine's addresses: {}", failure.message)).hint(HINT)
     })?;
-    match candidates(&listed).as_slice() {
+    let mut found = candidates(&listed);
+    if found.len() > 1 {
+        found.retain(|one| Some(one.host.as_str()) != data_address);
+    }
+    match found.as_slice() {
         [] => Err(Failure::bad_usage("no address of this machine was found").hint(HINT)),
         [only] => Ok(only.host.clone()),
         several => ask(several),
@@ -151,6 +197,15 @@ mod tests {
         assert_eq!(host("[2001:DB8::1]"), Some("[2001:db8::1]"));
         for answer in ["", "0", "4", "1 2", "eth1", "192.0.2.111", "192.0.2.1, 192.0.2.11"] {
             assert_eq!(host(answer), None, "{answer:?}");
+        }
+    }
+
+    #[test]
+    fn a_manager_has_the_usual_port_unless_one_is_given() {
+        for (text, address) in
+            [("a", "a:7400"), ("a:1", "a:1"), ("::1", "[::1]:7400"), ("[::1]:1", "[::1]:1")]
+        {
+            assert_eq!(read_manager(text).unwrap(), address);
         }
     }
 

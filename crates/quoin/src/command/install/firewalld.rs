@@ -20,7 +20,8 @@ fn has_service(zones: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::install::settings::{MANAGER_PORT, MOVER_PORT, node_ports};
+    use crate::command::install::address::MANAGER_PORT;
+    use crate::command::install::settings::{MOVER_PORT, node_ports};
 
     #[test]
     fn the_service_has_the_ports_of_a_manager_a_mover_and_32_disks() {

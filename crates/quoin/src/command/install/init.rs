@@ -49,7 +49,8 @@ pub(crate) async fn run(args: InitArgs) -> Result<(), Failure> {
     let place = join_own(&host, &record).await?;
     roles::start_gateway(&host, &record, &place.managers).await?;
     roles::update_managers(&host, &place.managers)?;
-    let mut text = format!("{} runs a cluster manager and a gateway, at {}.\n", record.name, record.address);
+    let mut text =
+        format!("{} runs a cluster manager and a gateway, at {}.\n", record.name, record.location());
     if args.machine.mover {
         text += &roles::set_up_mover(&host, &record, &place.managers).await?;
     }
@@ -57,6 +58,9 @@ pub(crate) async fn run(args: InitArgs) -> Result<(), Failure> {
     let token = invite(&host, &mut record, managers).await?.map(|token| token.to_text().as_str().to_owned());
     text += roles::warn_of_few(place.managers.len());
     text += &next_steps(token.as_deref().unwrap_or_default(), managers);
+    if record.data_address.is_some() {
+        text += "Give `quoin join` each machine's own --data-address, except on a witness.\n";
+    }
     let warnings = ports::check_firewalld(&host);
     text += ports::reminder(&warnings);
     let mut json = place.to_json(&record);
@@ -67,7 +71,10 @@ pub(crate) async fn run(args: InitArgs) -> Result<(), Failure> {
 
 fn begin(args: &MachineArgs) -> Result<Record, Failure> {
     match Record::of_member()? {
-        Some(record) if record.is_founder => record.check_same(args).map(|()| record),
+        Some(record) if record.is_founder => {
+            record.check_same(args)?;
+            record.check_same_addresses(args).map(|()| record)
+        }
         Some(_) => Err(Failure::failed("this machine has already joined a cluster")
             .hint("`quoin token create --machine` makes a token for more machines, and `quoin leave` takes this one out")),
         // Everybody with a certificate of the former cluster would be a member of this one.

@@ -4,7 +4,7 @@
 
 use super::CONFIG_DIR;
 use super::firewalld;
-use super::host::{Host, output_of};
+use super::host::Host;
 use super::record::Record;
 use super::service::Service;
 use crate::client::{Client, Cluster, given_addresses};
@@ -32,7 +32,7 @@ pub(super) fn as_admin(host: &Host) -> Result<Client, Failure> {
     client(host, &managers()?, &authorities()?)
 }
 
-fn client(host: &Host, managers: &[String], files: &[PathBuf]) -> Result<Client, Failure> {
+pub(super) fn client(host: &Host, managers: &[String], files: &[PathBuf]) -> Result<Client, Failure> {
     let identity = identity::load(files)?.ok_or_else(not_joined)?;
     let client = Client::with(managers, Some(identity), host.output)?;
     client.insist_on_tls()?;
@@ -58,7 +58,7 @@ pub(super) fn check_same_cluster(args: &ClientArgs) -> Result<(), Failure> {
 }
 
 /// Until a role has its file, only the identity names the managers.
-fn managers() -> Result<Vec<String>, Failure> {
+pub(super) fn managers() -> Result<Vec<String>, Failure> {
     if Service::configured()?.is_empty() {
         return Ok(own_identity()?.ok_or_else(not_joined)?.notes.managers);
     }
@@ -91,6 +91,13 @@ pub(super) async fn describe(
     host.ask(client, Cluster::get_machine, GetMachineRequest { name: name.to_owned() }).await
 }
 
+/// Adds to the hint when no manager has answered.
+pub(super) fn may_have_moved(mut failure: Failure) -> Failure {
+    let hint = failure.hint.take().unwrap_or_default();
+    failure
+        .hint(format!("{hint}; if the managers have new addresses, give them to `quoin join --managers-at`"))
+}
+
 /// What the managers make of this machine's identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Standing {
@@ -105,7 +112,7 @@ pub(super) async fn standing(host: &Host, record: &Record) -> Result<Standing, F
     if own_identity()?.is_none() {
         return Ok(Standing::Outside);
     }
-    match describe(host, &as_machine(host)?, &record.name).await? {
+    match describe(host, &as_machine(host)?, &record.name).await.map_err(may_have_moved)? {
         Ok(_) => Ok(Standing::Joined),
         Err(status) => match status.code() {
             tonic::Code::Unauthenticated => Ok(Standing::Outside),
@@ -166,9 +173,8 @@ pub(super) fn settle_key(host: &Host) -> Result<(), Failure> {
     if host.is_dry_run || !path.exists() {
         return Ok(());
     }
-    let unit = Service::Gateway.unit();
-    if output_of("systemctl", &["is-active", &unit]).is_ok() {
-        host.run("systemctl", &["restart", &unit])?;
+    if Service::Gateway.is_active() {
+        host.run("systemctl", &["restart", &Service::Gateway.unit()])?;
     }
     std::fs::remove_file(path).map_err(cannot("delete", path))
 }

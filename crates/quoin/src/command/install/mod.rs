@@ -6,6 +6,7 @@
 
 mod address;
 pub(crate) mod disk;
+mod edits;
 mod firewalld;
 mod host;
 pub(crate) mod init;
@@ -18,6 +19,7 @@ mod ports;
 mod record;
 #[cfg(test)]
 mod released;
+mod renumber;
 mod roles;
 mod service;
 mod settings;
@@ -48,9 +50,12 @@ struct MachineArgs {
     /// This machine's name in the cluster [default: its host name, or the name in the token]
     #[arg(long, value_parser = MemberName::read)]
     name: Option<MemberName>,
-    /// The IP address or DNS name at which the other machines reach this one [default: its only address, or ask]
+    /// The IP address or DNS name at which the other machines reach this one; `quoin join` also changes it [default: its only address, or ask]
     #[arg(long, value_name = "HOST", value_parser = address::read)]
     address: Option<String>,
+    /// This machine's address on a separate network for the volumes' data; `quoin join` also changes it, or removes it with `none`
+    #[arg(long, value_name = "HOST", value_parser = address::read)]
+    data_address: Option<String>,
     /// The rack or room of this machine; copies are spread over zones, and reads prefer their own
     #[arg(long, value_name = "NAME", value_parser = <Name as Value>::read)]
     zone: Option<Name>,

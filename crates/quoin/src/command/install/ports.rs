@@ -1,7 +1,8 @@
 //! Tries the ports between this machine and the others, in both directions. A firewall lets every role start, because
 //! they only call the managers, and then the first write hangs. This only warns, and changes no firewall.
 
-use super::host::{Host, output_of};
+use super::address::host_of;
+use super::host::Host;
 use super::record::Record;
 use super::service::Service;
 use super::{firewalld, membership};
@@ -12,9 +13,11 @@ use quoin_api::v1::{ClusterStatus, GetStatusRequest, Manager, NodeHealth, TryPor
 use quoin_diagnosis::words::list;
 use quoin_rpc::{Managers, ports};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 
 const HINT: &str = "allow TCP between all machines of the cluster: port 7400 for managers, 7410 for a machine's first \
-                    disk, 7412 for its second and so on, and 7470 for movers; then repeat this command to check";
+                    disk, 7412 for its second and so on, and 7470 for movers; if there is a data network, connect all \
+                    machines but a witness to it, and allow disks and movers there; then repeat this command to check";
 
 /// Where a running member listens.
 struct Port {
@@ -41,7 +44,7 @@ pub(super) fn check_firewalld(host: &Host) -> Vec<String> {
     let warnings = Vec::from_iter(firewalld::warning());
     host.warn(
         &warnings,
-        "add --zone to the first command if the cluster's network is not in the default zone",
+        "add --zone to the first command for each of the cluster's networks that is not in the default zone",
     );
     warnings
 }
@@ -55,14 +58,29 @@ pub(super) const fn reminder(warnings: &[String]) -> &'static str {
     }
 }
 
+/// Refuses an address that another running machine announces. Many machines have the same one, such as Docker's.
+pub(super) fn check_not_taken(host: &str, record: &Record, status: &ClusterStatus) -> Result<(), Failure> {
+    // The operator may have edited `machine`, and a manager that has just moved is named after its address.
+    let own = status.machines.iter().find(|machine| machine.gateways.contains(&record.name));
+    let names = [own.map_or(host, |own| own.name.as_str()), &record.name, host];
+    match running(status)
+        .iter()
+        .find(|port| host_of(&port.address) == host && !names.contains(&port.machine.as_str()))
+    {
+        Some(port) => Err(Failure::bad_usage(format!("{host} is the address of {}", port.machine))
+            .hint("repeat this command with an address that only this machine has")),
+        None => Ok(()),
+    }
+}
+
 async fn try_all(host: &Host, record: &Record) -> Result<Vec<String>, Failure> {
     let client = membership::as_machine(host)?;
     let status = client.ask(Cluster::get_status, GetStatusRequest { brief: true }).await?;
-    let is_here = |address: &str| address.rsplit_once(':').is_some_and(|(host, _)| host == record.address);
+    let is_here = |address: &str| [record.address.as_str(), record.data_host()].contains(&host_of(address));
     let (mut own, mut others): (Vec<_>, Vec<_>) =
-        running(&status).into_iter().partition(|port| is_here(&port.address));
+        running(&status).into_iter().partition(|port| port.machine == record.name || is_here(&port.address));
     // A manager that nobody reaches cannot become a member, so the status may lack it.
-    if output_of("systemctl", &["is-active", &Service::Manager.unit()]).is_ok() {
+    if Service::Manager.is_active() {
         own.push(Port { machine: String::new(), address: record.manager_address(), is_for_data: false });
     }
     own.iter_mut().for_each(|port| port.machine.clone_from(&record.name));
@@ -154,6 +172,11 @@ impl Closed {
         self.0.into_iter().map(|([machine, address, error], from)| {
             let port = address.rsplit(':').next().unwrap_or_default();
             let from = list(&Vec::from_iter(from));
+            if error == ErrorKind::NetworkUnreachable.to_string() {
+                return format!(
+                    "connect {from} to the network of {address} on {machine}: there is no route to it"
+                );
+            }
             format!("open TCP port {port} on {machine}: {from} cannot reach {address} ({error})")
         })
     }

@@ -2,24 +2,29 @@
 
 use super::host::Host;
 use super::service::Service;
-use super::{CONFIG_DIR, MachineArgs, address, settings};
+use super::{CONFIG_DIR, MachineArgs, address, edits, settings};
 use crate::failure::Failure;
 use crate::files;
 use crate::installed;
 use crate::options::value::{MemberName, Value};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const HEADING: &str =
     "# Notes of `quoin init`, `join`, `disk add` and `leave`. The roles' settings are in the other files.\n";
 /// Leaves room for a disk's name in that of its storage node.
 const NAME_BYTES_MAX: usize = 48;
+/// The value of `--data-address` that removes it.
+const NO_ADDRESS: &str = "none";
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) name: String,
     /// As it is written before a port: an IPv6 address has brackets.
     pub(super) address: String,
+    /// What its storage nodes and its mover announce, if not `address`.
+    pub(super) data_address: Option<String>,
     pub(super) zone: Option<String>,
     pub(super) created_unix_ms: u64,
     pub(super) stage: Stage,
@@ -31,6 +36,26 @@ pub(super) struct Record {
     /// The id of the token that `quoin init` has printed last.
     pub(super) token_id: Option<String>,
     pub(super) disks: Vec<Disk>,
+    pub(super) change: Option<Change>,
+    /// The port in its manager's file.
+    #[serde(skip)]
+    pub(super) manager_port: Option<u16>,
+    /// The settings by which all its storage nodes say where they are.
+    #[serde(skip)]
+    pub(super) shared_by_nodes: Vec<(String, String)>,
+}
+
+/// A change of addresses that is not finished. The record has the new ones.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Change {
+    pub(super) former_address: String,
+    pub(super) former_data_host: String,
+    /// Where the managers are now; empty if none has moved.
+    pub(super) managers: Vec<String>,
+    /// Those of them that have told their numbers.
+    pub(super) peers: Vec<(u64, String)>,
+    /// The units that still run with the former addresses.
+    pub(super) restarts: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -57,6 +82,8 @@ pub(super) struct Disk {
     /// Its type in fstab; absent if the operator has mounted it.
     pub(super) filesystem: Option<String>,
     pub(super) capacity_bytes: Option<u64>,
+    /// The pool that its node's file gets at first; absent for the default one.
+    pub(super) pool: Option<String>,
     /// The device that is being formatted. Once this is gone, the disk is never formatted again.
     pub(super) formatting: Option<String>,
     /// Whether its node has registered.
@@ -74,14 +101,18 @@ impl Record {
         parsed.map_err(|error| Failure::failed(format!("cannot understand {}: {error}", path.display())))
     }
 
-    /// Like [`Record::load`], but refuses a machine that is leaving.
+    /// Like [`Record::load`], but refuses a machine that is leaving, and follows edits of the roles' files.
     pub(super) fn of_member() -> Result<Option<Self>, Failure> {
         match Self::load()? {
             Some(record) if record.stage != Stage::Member => {
                 Err(Failure::failed("this machine has begun to leave its cluster")
                     .hint("finish that with `quoin leave`"))
             }
-            record => Ok(record),
+            Some(mut record) => {
+                edits::adopt(&mut record, &Service::texts()?, address::is_own);
+                Ok(Some(record))
+            }
+            None => Ok(None),
         }
     }
 
@@ -103,20 +134,23 @@ impl Record {
             return Err(Failure::bad_usage(format!("`{name}` cannot be a machine's name"))
                 .hint(format!("choose a unique one of at most {NAME_BYTES_MAX} characters, with --name")));
         }
-        Ok(Self {
+        let data_address = args.data_address.as_deref().filter(|given| *given != NO_ADDRESS);
+        data_address.map_or(Ok(()), |given| address::check_usable(given, "--data-address"))?;
+        let mut record = Self {
             name: name.to_owned(),
-            address: address::choose(args.address.as_deref())?,
+            address: address::choose(args.address.as_deref(), data_address)?,
             zone: args.zone.clone().map(|zone| zone.0),
             created_unix_ms: quoin_os::clock::unix_ms(),
             ..Self::default()
-        })
+        };
+        record.set_data_address(args.data_address.clone());
+        Ok(record)
     }
 
     /// Refuses flags that would have no effect, because the machine was set up with others.
     pub(super) fn check_same(&self, args: &MachineArgs) -> Result<(), Failure> {
         for (what, given, known) in [
             ("name", args.name.as_ref().map(|name| &name.0), self.name.as_str()),
-            ("address", args.address.as_ref(), self.address.as_str()),
             ("zone", args.zone.as_ref().map(|zone| &zone.0), self.zone.as_deref().unwrap_or("default")),
         ] {
             if given.is_some_and(|given| given != known) {
@@ -127,8 +161,41 @@ impl Record {
         Ok(())
     }
 
+    /// The same for the addresses, in a command that cannot change them.
+    pub(super) fn check_same_addresses(&self, args: &MachineArgs) -> Result<(), Failure> {
+        let data_host =
+            args.data_address.as_ref().map(|given| if given == NO_ADDRESS { &self.address } else { given });
+        for (flag, given, known) in [
+            ("--address", args.address.as_ref(), self.address.as_str()),
+            ("--data-address", data_host, self.data_host()),
+        ] {
+            if given.is_some_and(|given| given != known) {
+                return Err(Failure::bad_usage(format!("this machine was set up with the address {known}"))
+                    .hint(format!(
+                        "leave out {flag}; once it has joined, `quoin join {flag}` changes that"
+                    )));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_data_address(&mut self, host: Option<String>) {
+        self.data_address = host.filter(|host| host != NO_ADDRESS && *host != self.address);
+    }
+
+    /// Where its storage nodes and its mover are reached.
+    pub(super) fn data_host(&self) -> &str {
+        self.data_address.as_ref().unwrap_or(&self.address)
+    }
+
+    /// Its addresses, for a report.
+    pub(super) fn location(&self) -> String {
+        let data = self.data_address.as_ref().map(|host| format!(", with the data address {host}"));
+        format!("{}{}", self.address, data.unwrap_or_default())
+    }
+
     pub(super) fn manager_address(&self) -> String {
-        format!("{}:{}", self.address, settings::MANAGER_PORT)
+        format!("{}:{}", self.address, self.manager_port.unwrap_or(address::MANAGER_PORT))
     }
 
     /// The name of a disk's storage node.

@@ -1,19 +1,24 @@
 //! Starts the roles of a machine that the managers have admitted.
 
+use super::address::host_of;
 use super::host::Host;
 use super::record::Record;
 use super::service::Service;
 use super::settings::{self, CA_FILE, Managers};
-use super::{CONFIG_DIR, membership, ports};
+use super::{CONFIG_DIR, address, membership, ports};
 use crate::client::Cluster;
 use crate::failure::Failure;
-use crate::files;
-use quoin_api::v1::{AddManagerRequest, FetchAuthoritiesRequest, ReplaceManagerRequest};
+use crate::{files, installed};
+use quoin_api::v1::{
+    AddManagerRequest, FetchAuthoritiesRequest, ReplaceManagerRequest, TransferLeaderRequest,
+};
 use quoin_identity::Authority;
+use quoin_rpc::Refusal;
 use quoin_types::hex;
 use quoin_types::identity::{Principal, Role};
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use std::slice;
 
 /// A machine's place in its cluster.
 pub(super) struct Place {
@@ -39,6 +44,7 @@ impl Place {
         json!({
             "machine": record.name,
             "address": record.address,
+            "data_address": record.data_address,
             "manager": self.manager,
             "witness": record.is_witness,
             "managers": self.managers.values().collect::<Vec<_>>(),
@@ -71,7 +77,8 @@ pub(super) async fn add_manager(
         let client = membership::as_admin(host)?;
         let has_moved = managers.get(&id).is_some_and(|known| *known != address);
         // Behind a firewall this waits in vain, so the operator hears of it first.
-        let mut hints = ports::check(host, record).await;
+        // During a change of addresses, the cluster still lists the former ones.
+        let mut hints = if record.change.is_some() { Vec::new() } else { ports::check(host, record).await };
         hints.insert(0, format!("the other managers must be able to reach {address}"));
         host.until(async || {
             let address = address.clone();
@@ -80,6 +87,14 @@ pub(super) async fn add_manager(
                 true => client.ask(Cluster::replace_manager, ReplaceManagerRequest { id, address }).await,
                 false => client.ask(Cluster::add_manager, AddManagerRequest { id, address }).await,
             };
+            // The member itself answers at the new address. The others do not record that while it also answers at the
+            // former one, but a leader records its own.
+            if has_moved
+                && answer.as_ref().is_err_and(|status| Refusal::from(status).code == "manager_not_empty")
+            {
+                client.ask(Cluster::transfer_leader, TransferLeaderRequest { from: 0, to: id }).await?;
+                return Err(Failure::unavailable("the managers have not recorded the new address").hint(hint));
+            }
             answer.map_err(|status| Failure::from(status).hint(hint))
         })
         .await?;
@@ -141,26 +156,41 @@ pub(super) async fn set_up_mover(
 
 /// Names the present managers in all files. Running roles have already learned of them, so nothing is restarted.
 pub(super) fn update_managers(host: &Host, managers: &Managers) -> Result<(), Failure> {
-    for service in Service::configured()? {
+    for (service, text) in Service::texts()? {
         match service {
             // Its own entry tells a manager where it is.
             Service::Manager if own_manager(managers)?.is_none() => {}
-            Service::Manager => host.update(&service.file(), "peers", &settings::peers(managers))?,
-            _ => host.update(&service.file(), "managers", &settings::addresses(managers))?,
+            Service::Manager => {
+                let written: Vec<String> = settings::peers_in(&text).into_values().collect();
+                host.update(&service.file(), "peers", &settings::peers(&as_written(managers, &written)))?;
+            }
+            _ => {
+                let managers = as_written(managers, &settings::managers_in(&text));
+                host.update(&service.file(), "managers", &settings::addresses(&managers))?;
+            }
         }
     }
     Ok(())
 }
 
+/// Keeps the DNS names that the operator has chosen for managers.
+fn as_written(managers: &Managers, written: &[String]) -> Managers {
+    let mut managers = managers.clone();
+    let mut names: Vec<&String> = written.iter().filter(|one| address::ip(host_of(one)).is_none()).collect();
+    for address in managers.values_mut().filter(|address| !written.contains(address)) {
+        let is_same =
+            |name: &&String| installed::have_one_in_common(slice::from_ref(*name), slice::from_ref(address));
+        if let Some(index) = names.iter().position(is_same) {
+            address.clone_from(names.remove(index));
+        }
+    }
+    managers
+}
+
 /// Which of the managers is the one in this machine's file.
 pub(super) fn own_manager(managers: &Managers) -> Result<Option<u64>, Failure> {
-    let number = Service::Manager.setting("id")?.and_then(|text| text.parse::<u64>().ok());
-    let peers = Service::Manager.setting("peers")?.unwrap_or_default().replace(' ', "");
-    Ok(number.filter(|number| {
-        managers
-            .get(number)
-            .is_some_and(|address| peers.split(',').any(|peer| peer == format!("{number}={address}")))
-    }))
+    let own = files::read(&Service::Manager.file())?.and_then(|text| settings::own_peer(&text));
+    Ok(own.filter(|(number, address)| managers.get(number) == Some(address)).map(|(number, _)| number))
 }
 
 /// A line about too few managers, or nothing.

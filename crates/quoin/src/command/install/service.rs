@@ -37,6 +37,17 @@ impl Service {
         Ok(services)
     }
 
+    /// The same, each with the text of its file.
+    pub(super) fn texts() -> Result<Vec<(Self, String)>, Failure> {
+        let with_text =
+            |service: Self| files::read(&service.file()).map(|text| (service, text.unwrap_or_default()));
+        Self::configured()?.into_iter().map(with_text).collect()
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        output_of("systemctl", &["is-active", &self.unit()]).is_ok()
+    }
+
     /// The command that runs it.
     pub(super) fn role(&self) -> &'static str {
         match self {

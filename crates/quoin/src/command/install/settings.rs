@@ -1,17 +1,18 @@
 //! The text of the roles' files. Nothing here reads or writes one.
 
-use super::address::wildcard;
+use super::address::{MANAGER_PORT, wildcard};
 use super::memory;
 use super::record::{Disk, Record};
 use super::service::Service;
+use crate::options::manager::PeerAddress;
 use crate::options::setting::Text;
+use crate::options::value::{List, Value as _};
 use crate::units::size::Size;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use toml::Value;
 use toml::de::DeTable;
 
-pub(super) const MANAGER_PORT: u16 = 7400;
 const GATEWAY_ADMIN_PORT: u16 = 7421;
 pub(super) const MOVER_PORT: u16 = 7470;
 const CONSOLE_PORT: u16 = 7480;
@@ -77,10 +78,12 @@ pub(super) fn node(record: &Record, disk: &Disk, managers: &Managers) -> String 
     let mut lines = member(&record.node(&disk.name), managers);
     lines.push(("data_dir", path(&service.data_dir())));
     lines.extend(disk.capacity_bytes.map(|bytes| ("capacity", size(bytes))));
+    lines.extend(disk.pool.as_deref().map(|pool| ("pool", Value::from(pool))));
     lines.extend(record.zone.as_deref().map(|zone| ("zone", Value::from(zone))));
     lines.extend(server(record, disk.port));
     lines.push(("local_sockets", LOCAL_SOCKETS.into()));
-    file(&service, record, lines)
+    let text = file(&service, record, lines);
+    record.shared_by_nodes.iter().fold(text, |text, (key, value)| put(&text, key, &value.as_str().into()))
 }
 
 pub(super) fn mover(record: &Record, managers: &Managers) -> String {
@@ -103,8 +106,8 @@ fn size(bytes: u64) -> Value {
 
 fn server(record: &Record, port: u16) -> Lines {
     vec![
-        ("listen", listen(record, port)),
-        ("advertise", format!("{}:{port}", record.address).into()),
+        ("listen", format!("{}:{port}", wildcard(record.data_host())).into()),
+        ("advertise", format!("{}:{port}", record.data_host()).into()),
         ("admin_listen", listen(record, port + 1)),
     ]
 }
@@ -136,6 +139,22 @@ pub(super) fn peers(managers: &Managers) -> Value {
     managers.iter().map(|(number, address)| format!("{number}={address}")).collect::<Vec<_>>().into()
 }
 
+/// The `managers` of a role's file.
+pub(super) fn managers_in(text: &str) -> Vec<String> {
+    get(text, "managers").iter().flat_map(|list| list.split(',')).map(|one| one.trim().to_owned()).collect()
+}
+
+/// The `peers` of a manager's file.
+pub(super) fn peers_in(text: &str) -> Managers {
+    let list = get(text, "peers").and_then(|list| List::<PeerAddress>::read(&list).ok());
+    list.into_iter().flat_map(|list| list.0).map(|PeerAddress(peer)| (peer.id, peer.address)).collect()
+}
+
+/// The number and address that a manager's file gives it.
+pub(super) fn own_peer(text: &str) -> Option<(u64, String)> {
+    peers_in(text).remove_entry(&get(text, "id")?.parse::<u64>().ok()?)
+}
+
 /// A setting, as it would be written in a flag.
 pub(super) fn get(text: &str, key: &str) -> Option<String> {
     let value = text.parse::<toml::Table>().ok()?.remove(key)?;
@@ -150,6 +169,17 @@ pub(super) fn set(text: &str, key: &str, value: &Value) -> String {
         text.replace_range(span, &value.to_string());
     }
     text
+}
+
+/// Like [`set`], but adds a setting that the file lacks: before its first one, which cannot be within a table.
+pub(super) fn put(text: &str, key: &str, value: &Value) -> String {
+    if get(text, key).is_some() {
+        return set(text, key, value);
+    }
+    let comments =
+        text.split_inclusive('\n').take_while(|line| line.starts_with('#') && line.ends_with('\n'));
+    let (heading, rest) = text.split_at(comments.map(str::len).sum());
+    format!("{heading}{key} = {value}\n{rest}")
 }
 
 #[cfg(test)]
