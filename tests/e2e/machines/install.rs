@@ -8,7 +8,8 @@ pub(super) const VOLUME: &str = "'nbd+unix:///db?socket=/run/quoin/nbd.sock'";
 const REPOSITORY: &str =
     "[repositories.local]\nurl = 'file:///var/lib/quoin/mover'\nkey_file = '/etc/quoin/local.key'\n";
 /// Prints what a command may have changed.
-pub(super) const FILES: &str = "find /etc/quoin /etc/fstab /etc/systemd/system -printf '%p %s %T@\\n' 2>&1 | sort";
+pub(super) const FILES: &str =
+    "find /etc/quoin /etc/fstab /etc/systemd/system -printf '%p %s %T@\\n' 2>&1 | sort";
 
 pub(super) fn json_of(machine: &Machine, command: &str) -> Value {
     machine.sh(&format!("quoin {command} --output json")).ok().json()
