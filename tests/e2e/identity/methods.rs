@@ -41,7 +41,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         &[Admin],
         "Cluster",
         "RenameCluster ForgetSource DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
-         SalvageVolume VerifyVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
+         SalvageVolume VerifyVolume ForgetGateway LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
          ClearDiskErrors PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager",
@@ -51,7 +51,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
     (
         &[Admin, Gateway],
         "Cluster",
-        "GetMachine AdmitRole FetchAuthorities DrainMachine RemoveMachine TryPorts",
+        "GetMachine AdmitRole FetchAuthorities DrainMachine RemoveMachine RemoveNode SetNodeMode TryPorts",
     ),
     (&[Admin, StorageNode, Gateway, Mover], "Cluster", "ReportShutdown ClaimAlerts"),
     (&[Mover], "Agent", "MoverHeartbeat"),

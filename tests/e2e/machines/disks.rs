@@ -70,11 +70,7 @@ fn a_disk_keeps_its_pool_until_it_is_empty_and_gets_another() {
     two.sh(&format!("grep edited {file}; grep ^capacity {file}")).ok();
 
     // This machine has no manager, and so no admin's identity.
-    for verb in ["drain", "remove"] {
-        let command = format!("quoin node {verb} {spare}");
-        assert_refused(two, &format!("quoin disk remove {fast} --yes"), &command);
-        one.until(&command);
-    }
+    assert_refused(two, &format!("quoin node uncordon {spare}"), "only for itself");
     two.sh(&format!("quoin disk remove {fast} --yes")).ok();
     assert_gone(two, &spare);
 

@@ -26,6 +26,7 @@ ROLES = {
     "KnownAdmins": "admin",
     "Auditors": "admin",
     "Machines": "admin, or a machine's gateway",
+    "Owners": "admin, or the gateway of the node's machine",
     "Hosts": "admin, gateway, mover, storage-node",
 }
 # The fields of descriptors that hold further declarations.

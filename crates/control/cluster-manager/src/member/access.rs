@@ -27,6 +27,8 @@ pub enum Audience {
     Controllers,
     /// Admins.
     Admins,
+    /// Admins, and gateways to retire the storage nodes of their own machines.
+    Owners,
     /// Admins, and nobody without a certificate.
     KnownAdmins,
     /// Admins, and gateways for the machines that have joined with their keys. Nobody without a certificate.
@@ -52,7 +54,7 @@ pub enum Audience {
 impl Audience {
     /// Whether a console may call its methods in a person's name. It gets no tokens, certificates or data that way.
     pub fn admits_delegations(self) -> bool {
-        matches!(self, Self::Viewers | Self::Controllers | Self::Admins | Self::Auditors)
+        matches!(self, Self::Viewers | Self::Controllers | Self::Admins | Self::Owners | Self::Auditors)
     }
 
     /// Which role its methods take, in words that follow a method's name.
@@ -77,7 +79,7 @@ impl Audience {
             Self::Admins | Self::KnownAdmins | Self::Auditors => role == Admin,
             Self::Nodes => role == StorageNode,
             Self::Gateways => role == Gateway,
-            Self::Machines => matches!(role, Admin | Gateway),
+            Self::Machines | Self::Owners => matches!(role, Admin | Gateway),
             Self::Movers => role == Mover,
             Self::Agents => matches!(role, StorageNode | Gateway | Mover),
             Self::Hosts => matches!(role, Admin | StorageNode | Gateway | Mover),
@@ -166,6 +168,9 @@ impl Caller {
             Role::StorageNode => is_of_node(request, &principal.name, state),
             Role::Gateway if let Some(name) = machine_of(request) => {
                 return self.check_is_machine(name, state);
+            }
+            Role::Gateway if retires_own_node(request, &principal.name, state) => {
+                return self.check_is_machine(&principal.name, state);
             }
             Role::Gateway => is_of_gateway(request, &principal.name, state),
             Role::Mover => is_of_mover(request, &principal.name),
@@ -299,6 +304,16 @@ fn is_of_gateway(request: &Request, name: &str, state: &State) -> bool {
         Request::Locate(_) => true,
         _ => false,
     }
+}
+
+/// A machine may drain and remove one of its nodes, as it may all of them. Only an admin opens one again.
+fn retires_own_node(request: &Request, machine: &str, state: &State) -> bool {
+    let name = match request {
+        Request::SetNodeMode(request) if request.mode() == quoin_api::v1::NodeMode::Draining => &request.name,
+        Request::RemoveNode(request) => &request.name,
+        _ => return false,
+    };
+    state.joined_machine(machine).is_ok_and(|machine| state.nodes_of(machine).any(|node| node.name == *name))
 }
 
 /// The machine that a request is about.

@@ -65,8 +65,8 @@ macro_rules! requests {
 
                 list_nodes ListNodes(v1::ListNodesRequest) -> v1::ListNodesReply = node_admin::list, Viewers, Reads;
                 get_node GetNode(v1::GetNodeRequest) -> v1::Node = node_admin::get, Viewers, Reads;
-                remove_node RemoveNode(v1::RemoveNodeRequest) -> v1::RemoveNodeReply = node_admin::remove, Admins, Changes;
-                set_node_mode SetNodeMode(v1::SetNodeModeRequest) -> v1::Node = node_admin::set_mode, Admins, Changes;
+                remove_node RemoveNode(v1::RemoveNodeRequest) -> v1::RemoveNodeReply = node_admin::remove, Owners, Changes;
+                set_node_mode SetNodeMode(v1::SetNodeModeRequest) -> v1::Node = node_admin::set_mode, Owners, Changes;
                 label_node LabelNode(v1::LabelNodeRequest) -> v1::Node = node_admin::label, Admins, Changes;
                 clear_disk_errors ClearDiskErrors(v1::ClearDiskErrorsRequest) -> v1::Node = node_admin::clear_disk_errors, Admins, Changes;
                 report_shutdown ReportShutdown(v1::ReportShutdownRequest) -> v1::ReportShutdownReply = shutdowns::report, Hosts, Reports;
