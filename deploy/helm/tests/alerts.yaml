@@ -119,3 +119,52 @@ tests:
           - {labels: '{alertname="QuoinStandbyBehind",volume="orphan"}', value: 1}
           - {labels: '{alertname="QuoinStandbyStuck"}', value: 1}
           - {labels: '{alertname="QuoinVolumePromotedElsewhere"}', value: 1}
+  - interval: 1m
+    input_series:
+      - {series: 'kube_persistentvolume_info{persistentvolume="full-1",csi_driver="csi.quoin.io"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="a",persistentvolumeclaim="full",volumename="full-1"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_access_mode{namespace="a",persistentvolumeclaim="full",access_mode="ReadWriteOnce"}', values: 1+0x10}
+      - {series: 'kubelet_volume_stats_used_bytes{namespace="a",persistentvolumeclaim="full"}', values: 91+0x10}
+      - {series: 'kubelet_volume_stats_available_bytes{namespace="a",persistentvolumeclaim="full"}', values: 9+0x10}
+      - {series: 'kubelet_volume_stats_inodes_used{namespace="a",persistentvolumeclaim="full"}', values: 10+0x10}
+      - {series: 'kubelet_volume_stats_inodes{namespace="a",persistentvolumeclaim="full"}', values: 100+0x10}
+      - {series: 'kube_persistentvolume_info{persistentvolume="files-1",csi_driver="csi.quoin.io"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="a",persistentvolumeclaim="files",volumename="files-1"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_access_mode{namespace="a",persistentvolumeclaim="files",access_mode="ReadWriteOncePod"}', values: 1+0x10}
+      - {series: 'kubelet_volume_stats_used_bytes{namespace="a",persistentvolumeclaim="files"}', values: 90+0x10}
+      - {series: 'kubelet_volume_stats_available_bytes{namespace="a",persistentvolumeclaim="files"}', values: 10+0x10}
+      - {series: 'kubelet_volume_stats_inodes_used{namespace="a",persistentvolumeclaim="files"}', values: 91+0x10}
+      - {series: 'kubelet_volume_stats_inodes{namespace="a",persistentvolumeclaim="files"}', values: 100+0x10}
+      - {series: 'kube_persistentvolume_info{persistentvolume="brief-1",csi_driver="csi.quoin.io"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="a",persistentvolumeclaim="brief",volumename="brief-1"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_access_mode{namespace="a",persistentvolumeclaim="brief",access_mode="ReadWriteOnce"}', values: 1+0x10}
+      - {series: 'kubelet_volume_stats_used_bytes{namespace="a",persistentvolumeclaim="brief"}', values: 50+0x7 99+0x2}
+      - {series: 'kubelet_volume_stats_available_bytes{namespace="a",persistentvolumeclaim="brief"}', values: 50+0x7 1+0x2}
+      - {series: 'kube_persistentvolume_info{persistentvolume="block-1",csi_driver="csi.quoin.io"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="a",persistentvolumeclaim="block",volumename="block-1"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_access_mode{namespace="a",persistentvolumeclaim="block",access_mode="ReadWriteMany"}', values: 1+0x10}
+      - {series: 'kubelet_volume_stats_used_bytes{namespace="a",persistentvolumeclaim="block"}', values: 0+0x10}
+      - {series: 'kubelet_volume_stats_available_bytes{namespace="a",persistentvolumeclaim="block"}', values: 0+0x10}
+      - {series: 'kubelet_volume_stats_inodes_used{namespace="a",persistentvolumeclaim="block"}', values: 0+0x10}
+      - {series: 'kubelet_volume_stats_inodes{namespace="a",persistentvolumeclaim="block"}', values: 0+0x10}
+      - {series: 'kube_persistentvolume_info{persistentvolume="snapshot-1",csi_driver="csi.quoin.io"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="a",persistentvolumeclaim="snapshot",volumename="snapshot-1"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_access_mode{namespace="a",persistentvolumeclaim="snapshot",access_mode="ReadOnlyMany"}', values: 1+0x10}
+      - {series: 'kubelet_volume_stats_used_bytes{namespace="a",persistentvolumeclaim="snapshot"}', values: 99+0x10}
+      - {series: 'kubelet_volume_stats_available_bytes{namespace="a",persistentvolumeclaim="snapshot"}', values: 1+0x10}
+      - {series: 'kube_persistentvolume_info{persistentvolume="other-1",csi_driver="other.example.net"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="a",persistentvolumeclaim="other",volumename="other-1"}', values: 1+0x10}
+      - {series: 'kube_persistentvolumeclaim_access_mode{namespace="a",persistentvolumeclaim="other",access_mode="ReadWriteOnce"}', values: 1+0x10}
+      - {series: 'kubelet_volume_stats_used_bytes{namespace="a",persistentvolumeclaim="other"}', values: 99+0x10}
+      - {series: 'kubelet_volume_stats_available_bytes{namespace="a",persistentvolumeclaim="other"}', values: 1+0x10}
+      - {series: 'kubelet_volume_stats_inodes_used{namespace="a",persistentvolumeclaim="other"}', values: 99+0x10}
+      - {series: 'kubelet_volume_stats_inodes{namespace="a",persistentvolumeclaim="other"}', values: 100+0x10}
+      # A claim of the same name in another namespace is not Quoin's.
+      - {series: 'kubelet_volume_stats_used_bytes{namespace="b",persistentvolumeclaim="full"}', values: 99+0x10}
+      - {series: 'kubelet_volume_stats_available_bytes{namespace="b",persistentvolumeclaim="full"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (alertname, namespace, persistentvolumeclaim) (ALERTS{alertname=~"QuoinClaim.*", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="QuoinClaimNearlyFull",namespace="a",persistentvolumeclaim="full"}', value: 1}
+          - {labels: '{alertname="QuoinClaimLacksInodes",namespace="a",persistentvolumeclaim="files"}', value: 1}

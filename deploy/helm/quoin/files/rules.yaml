@@ -1,4 +1,4 @@
-# Alerts for Prometheus. Restarts and memory need the metrics of kube-state-metrics and of kubelet.
+# Alerts for Prometheus. Restarts, memory and claims need the metrics of kube-state-metrics and of kubelet.
 groups:
   - name: quoin-machine
     rules:
@@ -105,6 +105,38 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Data on {{ $labels.pod }} is damaged, and no good copy is reachable.
+      # This goes by the volume's driver, because a restored or imported claim may have any class.
+      - record: quoin:writable_claims
+        expr: |-
+          group by (namespace, persistentvolumeclaim) (
+            kube_persistentvolumeclaim_info and on (volumename) label_replace(
+              kube_persistentvolume_info{csi_driver="csi.quoin.io"}, "volumename", "$1", "persistentvolume", "(.+)"
+            )
+          )
+          and on (namespace, persistentvolumeclaim) kube_persistentvolumeclaim_access_mode{access_mode!="ReadOnlyMany"}
+      # Blocks that are reserved for root count as neither used nor available. A block claim reports 0 for both.
+      - alert: QuoinClaimNearlyFull
+        expr: |-
+          max by (namespace, persistentvolumeclaim) (
+            kubelet_volume_stats_used_bytes / (kubelet_volume_stats_used_bytes + kubelet_volume_stats_available_bytes)
+          ) > 0.9
+          and on (namespace, persistentvolumeclaim) quoin:writable_claims
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} is {{ $value | humanizePercentage }}
+            full. Raise its size, or delete files.
+      - alert: QuoinClaimLacksInodes
+        expr: |-
+          max by (namespace, persistentvolumeclaim) (kubelet_volume_stats_inodes_used / kubelet_volume_stats_inodes) > 0.9
+          and on (namespace, persistentvolumeclaim) quoin:writable_claims
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has used
+            {{ $value | humanizePercentage }} of its inodes. Raise its size, or delete files.
   - name: quoin-service
     rules:
       - alert: QuoinNoLeader
