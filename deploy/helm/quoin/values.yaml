@@ -88,6 +88,8 @@ storage:
   names: {}
   # The node label that holds the zone.
   zoneLabel: topology.kubernetes.io/zone
+  # While this is on, only the pod with the highest number is updated, here and in each pool.
+  canary: false
   # For example `capacity: 200GiB`.
   settings: {}
   priorityClassName: system-node-critical
@@ -105,10 +107,11 @@ storage:
 #     # Only with hostNetwork: the port for data. The next one serves health and metrics.
 #     port: 7510
 #     # The rest is optional. The class is otherwise like the class quoin.
-#     storageClass: {create: true, replicas: 2, minReplicas: 1}
+#     storageClass: {create: true, replicas: 2, minReplicas: 1, zones: [a, b]}
+#     # With `returning: true` in storageClass, its claims come back like those of quoin-returning.
 #     names: {}
 #     settings: {}
-#     # This, tolerations, resources, priorityClassName and zoneLabel replace those of `storage`.
+#     # This, tolerations, resources, priorityClassName, zoneLabel and canary replace those of `storage`.
 #     nodeSelector: {disks: large}
 pools: {}
 
@@ -172,6 +175,20 @@ storageClass:
   fsType: ext4
   # Encrypts their volumes with the key of this name in encryption.secret.
   encrypt: ""
+  # Keeps their volumes to the storage nodes in these zones, which are values of storage.zoneLabel. Empty: any zone.
+  zones: []
+
+# Adds the class quoin-returning, which is otherwise like quoin. A new claim of it gets the data of the last one with
+# its namespace and name. See docs/kubernetes/returning.md. To change the first two, delete the class first.
+returning:
+  # One of backup.repositories. A policy must back up to it.
+  repository: ""
+  # Tells apart the clusters that share the repository, for example `production`. A rebuilt cluster keeps it.
+  site: ""
+  # Puts the class under this policy. Empty: the repository's only one, unless one covers all claims by its prefix.
+  policy: ""
+  # Makes it the default class. Turn storageClass.default off for that.
+  default: false
 
 # NFS servers for ReadWriteMany claims, by their names. Each gets the StorageClass quoin-NAME, which needs
 # csi-driver-nfs. See docs/kubernetes/shares.md. For example:
@@ -205,7 +222,7 @@ encryption:
 backup:
   # The number of movers. They only run if there is a repository.
   movers: 2
-  # Repositories in S3, by their names. Each gets the VolumeSnapshotClass quoin-backup-NAME. For example:
+  # Repositories, by their names. Each gets the VolumeSnapshotClass quoin-backup-NAME. For example:
   #   offsite:
   #     url: s3://example-backups/quoin
   #     region: eu-central-1
@@ -227,6 +244,14 @@ backup:
   #     kmsKeyId: alias/backups
   #     # Instead of those two, has the server encrypt with the Secret's entry `customer-key` (SSE-C).
   #     customerKey: false
+  #   nas:
+  #     # A directory that the user 65532 can write to. The Secret needs only `key`.
+  #     nfs: {server: nas.example.net, path: /export/quoin}
+  #     secret: quoin-nas
+  #   other:
+  #     # Another driver's claim in the release's namespace. It needs ReadWriteMany, unless there is only one mover.
+  #     claim: backups
+  #     secret: quoin-other
   repositories: {}
   # Of each mover, for example `upload_rate: 200Mbit/s`, or `poll_every: 1m` for standbys that follow more closely.
   settings: {}

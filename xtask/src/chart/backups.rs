@@ -1,7 +1,7 @@
 //! Checks the movers' file, and who gets the Secrets of repositories.
 
 use super::pods::containers;
-use super::{ensure, items, text};
+use super::{check_helpers, check_refusals, ensure, items, render, text};
 use crate::workspace;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,32 @@ const REPOSITORIES: [&str; 3] = [
     "amazon: s3://example-backups",
     "same-secret: s3://other/",
 ];
+
+/// Changes to `values-returning.yaml`, and words of their refusals.
+const MISTAKES: [(&str, &str); 9] = [
+    ("backup.repositories.new.secret=s", "exactly one of"),
+    ("backup.repositories.disk.url=s3://b,backup.repositories.disk.region=r", "exactly one of"),
+    ("backup.repositories.disk.region=r", "takes no region"),
+    ("backup.repositories.disk.claim=quoin-share-files", "stored by Quoin"),
+    ("backup.repositories.disk.claim=data-quoin-storage-1", "stored by Quoin"),
+    (r"backup.repositories.1\.10.nfs.server=quoin-share-files.quoin-system.svc", "share of Quoin"),
+    (r"backup.repositories.1\.10.nfs.server=nas:/export", "schema"),
+    (r"backup.repositories.1\.10.nfs.path=export", "schema"),
+    (
+        "backup.repositories.new.secret=s,backup.repositories.new.nfs.server=2001:db8::1,backup.repositories.new.nfs.path=/it's #1",
+        "same directory",
+    ),
+];
+
+/// Checks the values of repositories in directories.
+pub(super) fn check_directories(scratch: &Path) -> Result<(), String> {
+    check_refusals("values-returning.yaml", &MISTAKES)?;
+    let rendered = render("values-returning.yaml", "backup.movers=1")?;
+    let movers = rendered.split("---").find(|one| one.contains("serviceAccountName: quoin-mover"));
+    let lets_go = movers.is_some_and(|movers| movers.contains("maxSurge: 0"));
+    ensure(lets_go, "a new mover waits for a claim that the old one keeps")?;
+    check_helpers("_backup.tpl", "claims.tpl", scratch)
+}
 
 fn of_movers<'a>(objects: &'a [Value], kind: &str) -> Option<&'a Value> {
     objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == "quoin-mover")
@@ -41,6 +67,11 @@ pub(super) fn check_secrets(objects: &[Value]) -> Result<(), String> {
         let dir = Path::new(file.trim_matches('"')).parent();
         let is_mounted = mounts.iter().any(|mount| dir == Some(Path::new(text(&mount["mountPath"]))));
         ensure(is_mounted, &format!("nothing is mounted for {file}"))?;
+    }
+    for (_, dir) in config(objects).lines().filter_map(|line| line.split_once("url = \"file://")) {
+        let is_its =
+            |mount: &&Value| mount["mountPath"] == dir.trim_matches('"') && mount["readOnly"] != true;
+        ensure(mounts.iter().any(is_its), &format!("nothing is mounted for writing at {dir}"))?;
     }
     ensure(of_movers(objects, "PodDisruptionBudget").is_some(), "a drain can stop all movers at once")
 }

@@ -9,6 +9,7 @@ mod monitoring;
 mod pack;
 mod pods;
 mod pools;
+mod returning;
 pub(crate) mod shares;
 mod values;
 
@@ -44,7 +45,8 @@ pub(crate) fn check(program: &Path) -> Result<(), String> {
     workspace::empty_dir(&scratch)?;
     let mut results = vec![values::check(&scratch), identity::check_rendering(), monitoring::check(&scratch)];
     results.extend([shares::check_values(), images::check_packed(&scratch), images::check_sidecars()]);
-    results.push(pools::check_values());
+    results.extend([pools::check_values(), pools::check_canaries(), returning::check_values()]);
+    results.push(backups::check_directories(&scratch));
     for file in values_files()? {
         results.push(check_values_file(&file, program, &scratch).map_err(at(&file)));
     }
@@ -121,6 +123,40 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     let name = file.file_name().unwrap_or_default().display();
     println!("{name}: {} objects fit {}; {accepted} command lines", objects.len(), versions.join(", "));
     ensure(accepted > 0, "no container runs Quoin")
+}
+
+/// The chart with one of the files of values in `deploy/helm/tests`, and changes to it as `--set` takes them.
+fn render(file: &str, changes: &str) -> Result<String, String> {
+    workspace::output(&mut template(file, changes))
+}
+
+fn template(file: &str, changes: &str) -> Command {
+    let mut template = helm("template", VERSIONS[0]);
+    template.args(["--set", changes, "--values"]).arg(cases().join(file));
+    template
+}
+
+/// Each of these changes to such a file must be refused with its words.
+fn check_refusals(file: &str, mistakes: &[(&str, &str)]) -> Result<(), String> {
+    for (mistake, words) in mistakes {
+        let output = template(file, mistake).output();
+        let stderr = output.map_err(|error| format!("helm cannot be started: {error}"))?.stderr;
+        let said = String::from_utf8_lossy(&stderr);
+        ensure(said.contains(words), &format!("{mistake} is not refused with `{words}`: {said}"))?;
+    }
+    Ok(())
+}
+
+/// `helm template` sees no cluster. So a chart is made whose only template calls the `helpers` with invented objects.
+fn check_helpers(helpers: &str, test: &str, scratch: &Path) -> Result<(), String> {
+    let dir = scratch.join(test);
+    workspace::empty_dir(&dir.join("templates"))?;
+    let copy = |from: &Path, to: &str| workspace::write(&dir.join(to), workspace::read(from)?);
+    for name in ["Chart.yaml", "values.yaml", &format!("templates/{helpers}")] {
+        copy(&chart().join(name), name)?;
+    }
+    copy(&cases().join(test), "templates/test.yaml")?;
+    workspace::output(&mut helm_for(&dir, "template", VERSIONS[0])).map(drop)
 }
 
 /// A Helm command for the chart and a version of Kubernetes.

@@ -1,7 +1,7 @@
 //! Checks pools and the data network: what is refused, what a new pool leaves alone, and that its objects fit together.
 
 use super::pods::containers;
-use super::{VERSIONS, cases, ensure, helm, items, text};
+use super::{VERSIONS, check_refusals, ensure, helm, items, render, text};
 use crate::workspace;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -30,13 +30,7 @@ const MISTAKES: [(&str, &str); 19] = [
 ];
 
 pub(super) fn check_values() -> Result<(), String> {
-    for (mistake, words) in MISTAKES {
-        let mut template = helm("template", VERSIONS[0]);
-        template.args(["--set", mistake, "--values"]).arg(cases().join("values-pools.yaml"));
-        let stderr = template.output().map_err(|error| format!("helm cannot be started: {error}"))?.stderr;
-        let said = String::from_utf8_lossy(&stderr);
-        ensure(said.contains(words), &format!("{mistake} is not refused with `{words}`: {said}"))?;
-    }
+    check_refusals("values-pools.yaml", &MISTAKES)?;
     let render = |values: &str| workspace::output(helm("template", VERSIONS[0]).args(["--set", values]));
     // An upgrade with `--reuse-values` lacks these.
     let before = render("pools=null,dataNetwork=null,podAnnotations=null")?;
@@ -46,6 +40,17 @@ pub(super) fn check_values() -> Result<(), String> {
         changed.all(|object| object.contains("templates/controller.yaml")),
         "a new pool changes more than the controller",
     )
+}
+
+/// A canary holds back all storage pods but one in each pool that has it, and turning it off restarts nothing else.
+pub(super) fn check_canaries() -> Result<(), String> {
+    let with = render("values-returning.yaml", "")?;
+    let without = render("values-returning.yaml", "storage.canary=false")?;
+    let changed = with.lines().zip(without.lines()).filter(|(with, without)| with != without);
+    let changed: Vec<_> = changed.map(|(with, _)| with.trim()).collect();
+    let expected = [2, 4]
+        .map(|kept| format!("updateStrategy: {{type: RollingUpdate, rollingUpdate: {{partition: {kept}}}}}"));
+    ensure(changed == expected && !without.contains("partition"), &format!("a canary changes {changed:?}"))
 }
 
 /// Whether this workload creates the directories of a pool.

@@ -1,7 +1,6 @@
 //! Checks that the chart refuses mistakes in its values, keeps their defaults, and chooses a layout that fits the cluster.
 
-use super::{OPTIONAL_APIS, VERSIONS, cases, chart, ensure, helm};
-use crate::tools::conda;
+use super::{OPTIONAL_APIS, VERSIONS, cases, chart, check_helpers, ensure, helm};
 use crate::workspace;
 use std::path::{Path, PathBuf};
 
@@ -52,7 +51,7 @@ pub(super) fn check(scratch: &Path) -> Result<(), String> {
     check_classes()?;
     check_leftovers()?;
     check_min_replicas()?;
-    check_layouts(&scratch.join("layouts"))
+    check_helpers("_layout.tpl", "layouts.tpl", scratch)
 }
 
 /// Naming the defaults of the last release changes nothing, except that the sidecars may have become newer.
@@ -126,16 +125,4 @@ fn check_min_replicas() -> Result<(), String> {
         ensure(count == expected, &format!("{values} gives {count} classes with minReplicas"))?;
     }
     Ok(())
-}
-
-/// `helm template` sees no nodes. So a chart is made whose only template calls the decision with invented ones.
-fn check_layouts(dir: &Path) -> Result<(), String> {
-    workspace::empty_dir(&dir.join("templates"))?;
-    let copy = |from: &Path, to: &str| workspace::write(&dir.join(to), workspace::read(from)?);
-    for name in ["Chart.yaml", "values.yaml", "templates/_layout.tpl"] {
-        copy(&chart().join(name), name)?;
-    }
-    copy(&cases().join("layouts.tpl"), "templates/layouts.yaml")?;
-    workspace::output(conda::HELM.command().args(["template", "--kube-version", VERSIONS[0]]).arg(dir))
-        .map(drop)
 }

@@ -214,7 +214,12 @@ serviceName: quoin-{{ last . }}
 {{- /* Managers are numbered from 1, and none is ready before the others run. Updates still go one by one. */}}
 ordinals: {start: 1}
 podManagementPolicy: Parallel
+{{- if (first .).canary }}
+{{- /* A partition counts the pods that stay as they are, whatever the first one's number is. */}}
+updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ sub (int (first .).replicas) 1 }}}}
+{{- else }}
 updateStrategy: {type: RollingUpdate}
+{{- end }}
 minReadySeconds: 5
 selector:
   matchLabels: {{ include "quoin.selector" (last .) }}

@@ -1,11 +1,16 @@
 {{- $class := .Values.storageClass }}
 {{- $layout := include "quoin.layout" . | fromJson }}
 {{- $classes := dict }}
+{{- $returning := include "quoin.returning" . | fromJson }}
+{{- $usual := dict "copies" $layout.copies "minCopies" $layout.minCopies "zones" $class.zones }}
 {{- if $class.create }}
-{{- if gt (int $layout.minCopies) (int $layout.copies) }}
-  {{- fail (printf "storageClass.minReplicas is %s, but volumes have only %s copies" $layout.minCopies $layout.copies) }}
+  {{- $classes = dict "quoin" (merge (dict "isDefault" $class.default) $usual) "quoin-retain" $usual }}
 {{- end }}
-{{- $classes = dict "quoin" $layout "quoin-retain" $layout }}
+{{- if $returning }}
+  {{- $_ := set $classes "quoin-returning" (merge (dict "isDefault" .Values.returning.default) $usual $returning) }}
+{{- end }}
+{{- if and $classes (gt (int $layout.minCopies) (int $layout.copies)) }}
+  {{- fail (printf "storageClass.minReplicas is %s, but volumes have only %s copies" $layout.minCopies $layout.copies) }}
 {{- end }}
 {{- range $component, $pool := include "quoin.pools" . | fromJson }}
   {{- $own := $pool.storageClass | default dict }}
@@ -17,8 +22,11 @@
       {{- fail (printf "pools.%s has too few storage nodes for %s copies: raise its replicas, or set its storageClass.replicas" $pool.pool $copies) }}
     {{- else if gt (int $min) (int $copies) }}
       {{- fail (printf "pools.%s.storageClass.minReplicas is %s, but volumes have only %s copies" $pool.pool $min $copies) }}
+    {{- else if and $own.returning (not $returning) }}
+      {{- fail (printf "pools.%s.storageClass.returning needs returning.repository and returning.site" $pool.pool) }}
     {{- end }}
-    {{- $_ := set $classes (print "quoin-" $component) (dict "pool" $pool.pool "copies" $copies "minCopies" $min) }}
+    {{- $volumes := dict "pool" $pool.pool "copies" $copies "minCopies" $min "zones" (dig "zones" $class.zones $own) }}
+    {{- $_ := set $classes (print "quoin-" $component) (merge $volumes (ternary dict $returning (empty $own.returning))) }}
   {{- end }}
 {{- end }}
 {{- range $name, $volumes := $classes }}
@@ -27,7 +35,10 @@ apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
   {{- include "quoin.clusterMetadata" (list $ $name) | nindent 2 }}
-  {{- if and $class.default (eq $name "quoin") }}
+    {{- with $volumes.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- if $volumes.isDefault }}
   annotations:
     storageclass.kubernetes.io/is-default-class: "true"
   {{- end }}
@@ -38,6 +49,12 @@ volumeBindingMode: WaitForFirstConsumer
 parameters:
   {{- with $volumes.pool }}
   pool: {{ quote . }}
+  {{- end }}
+  {{- with $volumes.zones }}
+  zones: {{ sortAlpha . | join "," | quote }}
+  {{- end }}
+  {{- range $key, $value := $volumes.parameters }}
+  {{ $key }}: {{ quote $value }}
   {{- end }}
   replicas: {{ quote $volumes.copies }}
   {{- if ne $volumes.minCopies "majority" }}

@@ -114,7 +114,8 @@ spec:
             - --capacity-ownerref-level=2
             # After an install, the first pods wait until the capacity is known.
             - --capacity-poll-interval=15s
-            - --retry-interval-max=30s
+            {{- /* Returning claims wait for their repository, and should all be bound within a minute of its answer. */}}
+            - --retry-interval-max={{ ternary "30s" "15s" (empty (.Values.returning).repository) }}
             - --kube-api-qps=200
             - --kube-api-burst=400
           volumeMounts: [{name: csi, mountPath: /csi}]

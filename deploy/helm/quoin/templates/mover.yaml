@@ -1,6 +1,19 @@
+{{- include "quoin.checkRepositories" . -}}
 {{- $secrets := list -}}
-{{- range include "quoin.repositories" . | fromJson -}}
+{{- $directories := list -}}
+{{- $hasClaim := false -}}
+{{- range $name, $repository := include "quoin.repositories" . | fromJson -}}
   {{- $secrets = append $secrets .secret | uniq -}}
+  {{- if not .url -}}
+    {{- $source := ternary (pick . "nfs") (dict "persistentVolumeClaim" (dict "claimName" .claim)) (empty .claim) -}}
+    {{- range $directories -}}
+      {{- if deepEqual .source $source -}}
+        {{- fail (printf "backup.repositories.%s and %s have the same directory: give each its own" .name $name) -}}
+      {{- end -}}
+    {{- end -}}
+    {{- $directories = append $directories (dict "name" $name "source" $source) -}}
+    {{- $hasClaim = or $hasClaim .claim -}}
+  {{- end -}}
 {{- end -}}
 {{- if $secrets -}}
 {{- $any := include "quoin.anyAddress" . -}}
@@ -30,6 +43,9 @@ spec:
   strategy:
     {{- if .Values.hostNetwork }}
     # A machine has ports for only one mover.
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+    {{- else if $hasClaim }}
+    # A new mover may get a claim only when the old one has let go of it.
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
     {{- else }}
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
@@ -94,6 +110,9 @@ spec:
             {{- range $index, $secret := $secrets }}
             - {name: secret-{{ $index }}, mountPath: {{ print "/secrets/" $secret | toJson }}, readOnly: true}
             {{- end }}
+            {{- range $index, $directory := $directories }}
+            - {name: directory-{{ $index }}, mountPath: {{ print "/repositories/" .name | toJson }}}
+            {{- end }}
       volumes:
         - {name: config, configMap: {name: quoin-mover}}
         {{- if $secure }}
@@ -103,5 +122,8 @@ spec:
         # Optional, so that a missing Secret stops only its own repository, and `quoin status` can say so.
         {{- range $index, $secret := $secrets }}
         - {name: secret-{{ $index }}, secret: {secretName: {{ toJson $secret }}, defaultMode: 288, optional: true}}
+        {{- end }}
+        {{- range $index, $directory := $directories }}
+        - {{ set .source "name" (print "directory-" $index) | toJson }}
         {{- end }}
 {{- end }}

@@ -9,7 +9,8 @@
 {{- end }}
 {{- $pool := get (include "quoin.pools" $ | fromJson) (trimPrefix "quoin-" $class) }}
 {{- $isOfPool := and $pool (hasPrefix "quoin-" $class) (dig "storageClass" "create" $.Values.storageClass.create $pool) }}
-{{- if and (or $isOfPool (and $.Values.storageClass.create (has $class (list "quoin" "quoin-retain")))) (ne $.Values.storageClass.fsType "ext4") }}
+{{- $isReturning := and (eq $class "quoin-returning") ($.Values.returning).repository }}
+{{- if and (or $isOfPool $isReturning (and $.Values.storageClass.create (has $class (list "quoin" "quoin-retain")))) (ne $.Values.storageClass.fsType "ext4") }}
   {{- fail (printf "set shares.%s.class to a class with ext4, because %s has %s" $name $class $.Values.storageClass.fsType) }}
 {{- end }}
 {{- /* The claim may have grown by itself, and Kubernetes would refuse to shrink it. */}}
