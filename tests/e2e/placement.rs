@@ -53,6 +53,9 @@ fn a_volume_moves_to_another_pool_under_load_with_its_snapshot() {
     Nbd::open(address, "db").unwrap().write(63 << 20, &[7; 65536]).unwrap();
     quoin("snapshot create db@before").ok();
     Nbd::open(address, "db").unwrap().write(63 << 20, &[0; 65536]).unwrap();
+    assert!(
+        quoin("node label node-1 quoin.io/pool=tape").ok().stderr.contains("does not put node-1 in a pool")
+    );
     quoin("volume set db --pool HDD").code(2);
     let refused = quoin("volume set db --pool tape").code(1);
     assert!(refused.stderr.contains("(default, hdd)"), "{refused:?}");

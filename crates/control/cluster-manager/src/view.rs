@@ -297,6 +297,7 @@ impl View<'_> {
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),
             replica_limit: report.and_then(|report| report.replica_limit.clone()),
             labels: node.all_labels(),
+            pool: node.pool.clone(),
             mode: node.mode.to_message(),
             maintenance_ms: self.maintenance(node).map_or(0, millis),
             drain: node.is_drained().then(|| drain::progress(self, node)),

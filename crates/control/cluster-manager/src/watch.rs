@@ -218,7 +218,7 @@ fn roster<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> v1::Roste
         name: node.name.clone(),
         disk: node.disk.0.to_vec(),
         mode: node.mode.to_message(),
-        labels: node.all_labels(),
+        labels: node.roster_labels(),
     };
     v1::Roster {
         nodes: nodes.map(node).collect(),

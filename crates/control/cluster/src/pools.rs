@@ -5,6 +5,10 @@ use quoin_api::pools::{self, DEFAULT, LABEL};
 use quoin_types::{NodeId, VolumeId};
 use std::collections::BTreeSet;
 
+/// A roster has a node's pool among its labels, because older storage nodes would drop a new field. No label can have
+/// this key.
+const ROSTER_KEY: &str = ":pool";
+
 fn or_default(pool: &str) -> &str {
     if pool.is_empty() { DEFAULT } else { pool }
 }
@@ -28,6 +32,18 @@ impl Node {
     pub fn all_labels(&self) -> Labels {
         let pool = self.label(LABEL).map(|pool| (LABEL.to_owned(), pool.clone()));
         self.labels.clone().into_iter().chain(pool).collect()
+    }
+
+    /// Its labels and its pool, as storage nodes keep them for a rebuild of the managers.
+    pub fn roster_labels(&self) -> Labels {
+        let pool = (!self.pool.is_empty()).then(|| (ROSTER_KEY.to_owned(), self.pool.clone()));
+        self.labels.clone().into_iter().chain(pool).collect()
+    }
+
+    pub(crate) fn set_roster_labels(&mut self, labels: Labels) {
+        self.labels = labels;
+        self.pool = self.labels.remove(ROSTER_KEY).unwrap_or_default();
+        self.configured_pool.clone_from(&self.pool);
     }
 }
 

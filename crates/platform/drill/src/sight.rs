@@ -100,7 +100,7 @@ impl Sight {
             Some("not online")
         } else if matches!(node.mode(), v1::NodeMode::Cordoned | v1::NodeMode::Draining) {
             Some("cordoned or drained")
-        } else if node.pool() != self.volume.pool() {
+        } else if !node.serves(self.volume.pool()) {
             Some("in another pool, which needs a drill with --pool")
         } else {
             wanted.any(|(key, value)| node.labels.get(key) != Some(value)).then_some("left out by --on")

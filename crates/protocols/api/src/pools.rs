@@ -3,7 +3,8 @@
 use crate::v1::{Node, Volume};
 use std::collections::BTreeMap;
 
-/// The label that has the pool of a node, or the one that a volume asks for.
+/// The label that shows the pool of a node, or the one that a volume asks for. A node in the default pool may have it as
+/// a plain label.
 pub const LABEL: &str = "quoin.io/pool";
 /// The pool of the nodes and volumes without that label.
 pub const DEFAULT: &str = "default";
@@ -31,7 +32,12 @@ pub fn check_name(name: &str) -> Result<(), String> {
 impl Node {
     /// The pool that it is in.
     pub fn pool(&self) -> &str {
-        of(&self.labels)
+        if self.pool.is_empty() { DEFAULT } else { &self.pool }
+    }
+
+    /// Whether it is in this pool, or was given the label by which volumes ask for that.
+    pub fn serves(&self, pool: &str) -> bool {
+        self.pool() == pool || of(&self.labels) == pool
     }
 }
 

@@ -104,7 +104,7 @@ fn why(volume: &Volume, copy: &Replica, node: &Node, others: &[&Node]) -> String
         ReplicaReason::Relocation => "moved here when the volume's placement was changed",
     };
     let mut parts = vec![origin.to_owned(), apart(node, others)];
-    parts.extend((node.pool() != volume.pool()).then(|| format!("still in pool {}", node.pool())));
+    parts.extend((!node.serves(volume.pool())).then(|| format!("still in pool {}", node.pool())));
     let lacks = if volume.relocation.is_some() { "lacks" } else { "no longer has" };
     let wanted = volume.placement.iter().flat_map(|placement| &placement.on);
     for (key, value) in wanted.filter(|(key, _)| *key != quoin_api::pools::LABEL) {

@@ -53,9 +53,8 @@ pub(super) fn add_all(
             read(inventory).ok_or_else(|| Unfit::Invalid(inventory.name.escape_debug().to_string()))?;
         match listed.iter().position(|known| known.disk == inventory.disk).map(|index| listed.remove(index)) {
             Some(known) => {
-                (node.id, node.name, node.labels) = (NodeId(known.id), known.name, known.labels);
-                node.pool = node.labels.remove(quoin_api::pools::LABEL).unwrap_or_default();
-                node.configured_pool.clone_from(&node.pool);
+                (node.id, node.name) = (NodeId(known.id), known.name);
+                node.set_roster_labels(known.labels);
                 node.mode = Codec::from_message(known.mode).unwrap_or_default();
             }
             None if state.node_of_disk(node.disk).is_some() => return Err(Unfit::Twice(node.name)),

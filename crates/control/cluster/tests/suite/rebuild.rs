@@ -569,3 +569,13 @@ fn a_restore_comes_back_with_its_pin_and_no_snapshot_inherits_from_it() {
     assert!(state.needs_pin([70; 12]) && state.needs_pin([80; 12]) && state.has_sources());
     assert_eq!(db.snapshots[0].source, None);
 }
+
+#[test]
+fn a_plain_label_does_not_become_a_pool() {
+    let mut disks = disks(2, 2);
+    let labels = quoin_cluster::Labels::from([(quoin_api::pools::LABEL.to_owned(), "hdd".to_owned())]);
+    newest(&mut disks[0]).roster.as_mut().unwrap().nodes[0].labels.clone_from(&labels);
+    let state = rebuild(&disks, 0).unwrap().state;
+    let node = &state.nodes()[&NodeId(1)];
+    assert_eq!((node.pool(), &node.labels), ("default", &labels));
+}

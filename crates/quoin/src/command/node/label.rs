@@ -6,6 +6,7 @@ use crate::command::labels;
 use crate::failure::Failure;
 use crate::view::{Report, json, placement};
 use clap::Args;
+use quoin_api::pools::LABEL;
 use quoin_api::v1::LabelNodeRequest;
 
 #[derive(Debug, Args)]
@@ -22,9 +23,17 @@ pub(crate) struct LabelArgs {
 
 pub(crate) async fn run(client: &Client, args: LabelArgs) -> Result<Report, Failure> {
     let set = labels::parse(&args.labels)?;
+    let names_pool = set.contains_key(LABEL);
     let node = lookup::get(client, &args.node).await?;
     let request = LabelNodeRequest { name: node.id.to_string(), set, remove: args.remove };
     let node = client.ask(Cluster::label_node, request).await?;
+    if names_pool {
+        let name = &node.name;
+        eprintln!(
+            "warning: the label {LABEL} does not put {name} in a pool, so any volume may still use it\n  \
+             hint: for that, drain it, repeat `quoin disk add` with `--pool` (or change its setting `pool` and restart it), and uncordon it"
+        );
+    }
     let text = format!("labels of {}: {}\n", node.name, placement::labels(&node.labels));
     Ok(Report::new(text, json::Node::from(&node)))
 }

@@ -36,6 +36,14 @@ fn set_pool(fleet: &mut Fleet, name: &str, pool: &str) -> Result<v1::Volume, Ref
     fleet.call(v1::ModifyVolumeRequest { volume, pool: Some(pool.to_owned()), ..Default::default() })
 }
 
+fn label_as(fleet: &mut Fleet, node: u64, pool: &str) -> Result<v1::Node, Refused> {
+    fleet.call(v1::LabelNodeRequest {
+        name: format!("node-{node}"),
+        set: in_pool(pool).on,
+        remove: Vec::new(),
+    })
+}
+
 fn copies(fleet: &Fleet) -> Vec<usize> {
     (1..=fleet.nodes.len() as u64).map(|node| copies_on(fleet, node)).collect()
 }
@@ -101,8 +109,7 @@ fn a_move_that_cannot_be_finished_is_refused_and_changes_nothing() {
     let (volume, from, to) = ("volume-1".to_owned(), "node-1".to_owned(), "node-4".to_owned());
     let moved = fleet.call(v1::MoveReplicaRequest { volume, segment: None, from, to });
     assert_eq!(moved.unwrap_err().code, "other_pool");
-    let label = v1::LabelNodeRequest { name: "node-1".into(), set: in_pool("few").on, remove: Vec::new() };
-    assert_eq!(fleet.call(label).unwrap_err().code, "pool_is_setting");
+    assert_eq!(label_as(&mut fleet, 4, "tiny").unwrap_err().code, "pool_is_setting");
     assert_eq!(*fleet.state().volumes(), before);
 }
 
@@ -180,10 +187,8 @@ fn a_node_keeps_its_pool_until_it_is_drained() {
     assert_eq!(restart(&mut fleet), "hdd");
 }
 
-#[test]
-fn a_rebuild_of_the_managers_keeps_the_pools_and_continues_a_move() {
-    let mut fleet = with_pools();
-    set_pool(&mut fleet, "volume-1", "hdd").unwrap();
+/// What a rebuild of the managers makes of the storage nodes' catalogs.
+pub(crate) fn rebuilt(fleet: &Fleet) -> State {
     let nodes = fleet.state().nodes().clone();
     let inventories = nodes.values().map(|node| {
         let view = fleet.managers.leader().node_view(node.id, node.disk);
@@ -204,8 +209,31 @@ fn a_rebuild_of_the_managers_keeps_the_pools_and_continues_a_move() {
             ..Default::default()
         }
     });
-    let state = quoin_cluster::rebuild::rebuild(&Vec::from_iter(inventories), 0).unwrap().state;
-    assert!(nodes.values().all(|node| state.nodes()[&node.id].pool == node.pool));
+    quoin_cluster::rebuild::rebuild(&Vec::from_iter(inventories), 0).unwrap().state
+}
+
+#[test]
+fn the_label_of_a_pool_does_not_put_a_node_into_it() {
+    let mut fleet = start(Layout { nodes: 4, ..SMALL });
+    let labelled = label_as(&mut fleet, 1, "hdd").unwrap();
+    assert_eq!((labelled.labels[LABEL].as_str(), labelled.pool()), ("hdd", "default"));
+    let before = copies_on(&fleet, 1);
+    create(&mut fleet, "archive", 1, Some(in_pool("hdd"))).unwrap();
+    create(&mut fleet, "db", 4, None).unwrap();
+    assert_eq!(copies_on(&fleet, 1), before + 8);
+
+    let state = rebuilt(&fleet);
+    assert!(!state.has_pools());
+    assert_eq!(state.nodes()[&NodeId(1)].labels, labelled.labels);
+}
+
+#[test]
+fn a_rebuild_of_the_managers_keeps_the_pools_and_continues_a_move() {
+    let mut fleet = with_pools();
+    set_pool(&mut fleet, "volume-1", "hdd").unwrap();
+    let (nodes, state) = (fleet.state().nodes().clone(), rebuilt(&fleet));
+    let is_same = |id| state.nodes()[id].pool == nodes[id].pool && state.nodes()[id].labels.is_empty();
+    assert!(state.has_pools() && nodes.keys().all(is_same));
     let moving =
         state.relocating_volumes().map(|volume| (volume.name.as_str(), volume.settings.placement.pool()));
     assert_eq!(Vec::from_iter(moving), [("volume-1", "hdd")]);

@@ -65,8 +65,8 @@ pub(crate) fn label(request: &v1::LabelNodeRequest, cx: &mut Context<'_>) -> Nex
     rules::check_labels(&request.set)?;
     let plan = |cx: &mut Context<'_>| {
         let node = node_called(cx.state, &request.name)?;
-        let leaves_pool = !node.pool.is_empty() && request.remove.iter().any(|key| key == pools::LABEL);
-        if leaves_pool || request.set.contains_key(pools::LABEL) {
+        let touches_pool = request.set.keys().chain(&request.remove).any(|key| key == pools::LABEL);
+        if touches_pool && !node.pool.is_empty() {
             let message = format!("the label {} shows the setting `pool` of a storage node", pools::LABEL);
             let hint = "drain the node, change that setting, and then restart and uncordon it";
             return Err(Refused::precondition("pool_is_setting", message, hint));
