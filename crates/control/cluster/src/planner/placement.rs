@@ -3,8 +3,8 @@
 //! Replicas are placed one by one. A node must be able to hold another replica, and have none of this segment yet. Of
 //! several, these count, in this order: any free space; the fewest of the segment's replicas on the machine, then in
 //! the zone; the most free space; the fewest replicas in all; the lowest id. Nodes whose free space differs by less
-//! than a sixteenth of the greatest count as equal; otherwise the emptiest node would get every new volume until
-//! something is written to it. Planned replicas count as used space for the segments planned after them.
+//! than a sixteenth of the greatest in their pool count as equal; otherwise the emptiest node would get every new volume
+//! until something is written to it. Planned replicas count as used space for the segments planned after them.
 //!
 //! Larger clusters have two more rules. Ties are shuffled, so that a node shares its segments with many others, which
 //! all help to rebuild it. And neighbouring segments are placed together, so that a volume does not depend on every node.
@@ -29,6 +29,8 @@ pub struct NodeLoad {
     pub zone: String,
     /// The machine. A node without one counts as a machine of its own.
     pub machine: String,
+    /// Its pool; empty for the default one.
+    pub pool: String,
     /// Its free space.
     pub free_bytes: u64,
     /// Whether it has no free space, or could hold no further replica when the plan began.
@@ -132,6 +134,7 @@ fn loads_of(state: &State, candidates: &[Candidate], allows: impl Fn(&Node) -> b
                 node: candidate.node,
                 zone: node.zone.clone(),
                 machine: node.machine().to_owned(),
+                pool: node.pool.clone(),
                 free_bytes: candidate.free_bytes,
                 is_full: candidate.free_bytes == 0 || replicas_left == 0,
                 replicas,
@@ -205,7 +208,6 @@ pub fn place_beside(
 ) -> Option<Vec<NodeId>> {
     let mut chosen: Vec<usize> = Vec::with_capacity(replicas);
     for _ in 0..replicas {
-        let free_max = nodes.iter().map(|load| load.free_bytes).max().unwrap_or(0);
         let in_zone = |zone: &str| {
             let new = chosen.iter().filter(|index| nodes[**index].zone == zone).count();
             new + beside.in_zone(zone)
@@ -215,11 +217,6 @@ pub fn place_beside(
             let all = new + beside.machines.iter().filter(|other| **other == machine).count();
             if machine.is_empty() { 0 } else { all }
         };
-        let rank = |index: usize| {
-            let load = &nodes[index];
-            let apart = (load.is_full, on_machine(&load.machine), in_zone(&load.zone));
-            (apart, steps_below(load.free_bytes, free_max), load.replicas, load.lot, load.node)
-        };
         let is_free = |index: &usize| {
             let load = &nodes[*index];
             load.replicas_left > 0
@@ -227,7 +224,16 @@ pub fn place_beside(
                 && !beside.nodes.contains(&load.node)
                 && allows(load)
         };
-        chosen.push((0..nodes.len()).filter(is_free).min_by_key(|index| rank(*index))?);
+        let mut free = (0..nodes.len()).filter(is_free).peekable();
+        // Beside the large disks of another pool, all small ones would count as equal.
+        let pool = &nodes[*free.peek()?].pool;
+        let free_max = nodes.iter().filter(|load| load.pool == *pool).map(|load| load.free_bytes).max()?;
+        let rank = |index: usize| {
+            let load = &nodes[index];
+            let apart = (load.is_full, on_machine(&load.machine), in_zone(&load.zone));
+            (apart, steps_below(load.free_bytes, free_max), load.replicas, load.lot, load.node)
+        };
+        chosen.push(free.min_by_key(|index| rank(*index))?);
     }
     for index in &chosen {
         nodes[*index].free_bytes = nodes[*index].free_bytes.saturating_sub(bytes);
@@ -244,6 +250,6 @@ pub fn place_beside(
 fn steps_below(free: u64, free_max: u64) -> u128 {
     match u128::from(free_max) {
         0 => 0,
-        max => (max - u128::from(free)) * FREE_STEPS / max,
+        max => max.saturating_sub(u128::from(free)) * FREE_STEPS / max,
     }
 }

@@ -53,6 +53,7 @@ fn number(words: &[&str], key: &str) -> u64 {
 
 fn node(id: &str, words: &[&str]) -> NodeLoad {
     NodeLoad {
+        pool: String::new(),
         node: NodeId(id.parse().unwrap()),
         zone: value(words, "zone").unwrap_or_default().to_owned(),
         machine: value(words, "machine").unwrap_or_default().to_owned(),

@@ -72,6 +72,18 @@ fn balance_and_repairs_stay_in_their_pool() {
 }
 
 #[test]
+fn a_repair_prefers_the_emptier_disk_also_beside_a_pool_of_much_larger_ones() {
+    let mut fleet = start(Layout { zones: 1, volumes: 1, segments: 1, replace_after: MINUTE, ..SMALL });
+    add_pool(&mut fleet, "hdd", 1, 16 << 40);
+    for bytes in [128 << 30, 256 << 30] {
+        fleet.add_node_with(|node| node.set_capacity(bytes));
+    }
+    fleet.nodes[2].kill();
+    fleet.until(5 * MINUTE, |fleet| copies_on(fleet, 3) == 0);
+    assert_eq!(copies(&fleet), [1, 1, 0, 0, 0, 1]);
+}
+
+#[test]
 fn capacity_and_overcommitment_are_those_of_the_pool() {
     let mut fleet = with_pools();
     let mut capacity = |pool| {
