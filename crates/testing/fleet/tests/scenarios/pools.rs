@@ -84,6 +84,19 @@ fn a_repair_prefers_the_emptier_disk_also_beside_a_pool_of_much_larger_ones() {
 }
 
 #[test]
+fn a_move_leaves_room_for_the_volumes_that_are_still_on_their_way() {
+    let mut fleet = start(SMALL);
+    add_pool(&mut fleet, "one", 3, 120 << 30);
+    add_pool(&mut fleet, "other", 3, 120 << 30);
+    fleet.until(MINUTE, is_healthy);
+    set_pool(&mut fleet, "volume-1", "one").unwrap();
+    let refused = set_pool(&mut fleet, "volume-2", "one").unwrap_err();
+    assert!(refused.code == "no_room" && refused.message.contains("moving there"), "{refused:?}");
+    set_pool(&mut fleet, "volume-2", "other").unwrap();
+    fleet.until(10 * MINUTE, has_arrived);
+}
+
+#[test]
 fn capacity_and_overcommitment_are_those_of_the_pool() {
     let mut fleet = with_pools();
     let mut capacity = |pool| {

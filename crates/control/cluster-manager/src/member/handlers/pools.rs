@@ -48,13 +48,31 @@ pub(super) fn new_labels(
     Ok(Some(wanted.on))
 }
 
+/// What a volume's copies take on a node.
+fn held_bytes(view: &View<'_>, volume: &Volume, node: NodeId) -> u64 {
+    let copies = view.state.replicas_of(volume.id, node).count() as u64;
+    view.live.mean_copy_bytes(view.state, volume.id, node).unwrap_or(0).saturating_mul(copies)
+}
+
+/// What other volumes may still bring to the nodes that this one wants.
+fn arriving_bytes(view: &View<'_>, volume: &Volume, wanted: &Placement) -> u64 {
+    let state = view.state;
+    let targets = Vec::from_iter(state.nodes().values().filter(|node| wanted.allows(node)));
+    let mut bytes = 0_u64;
+    for other in state.relocating_volumes().filter(|other| other.id != volume.id) {
+        let placement = &other.settings.placement;
+        if targets.iter().any(|node| placement.allows(node)) {
+            let leaving =
+                state.outline(other).nodes.iter().filter(|id| !placement.allows(&state.nodes()[id]));
+            bytes = leaving.map(|node| held_bytes(view, other, *node)).fold(bytes, u64::saturating_add);
+        }
+    }
+    bytes
+}
+
 /// Refuses a move that could not be finished. A machine that is away counts, because the move waits for it.
 fn check_room(view: &View<'_>, volume: &Volume, wanted: &Placement) -> Result<(), Refused> {
     let View { state, live, .. } = *view;
-    let held_bytes = |node: NodeId| {
-        let copies = state.replicas_of(volume.id, node).count() as u64;
-        live.mean_copy_bytes(state, volume.id, node).unwrap_or(0).saturating_mul(copies)
-    };
     let room_bytes = |node: &Node| match live.node_report(node) {
         _ if !is_expected(state, node) => 0,
         Some(report) => report.space().room_bytes(Need::Move),
@@ -65,16 +83,19 @@ fn check_room(view: &View<'_>, volume: &Volume, wanted: &Placement) -> Result<()
     for node in state.nodes().values() {
         if wanted.allows(node) && (is_expected(state, node) || holders.contains(&node.id)) {
             let bytes = machines.entry(node.machine()).or_default();
-            *bytes = bytes.saturating_add(room_bytes(node)).saturating_add(held_bytes(node.id));
+            *bytes = bytes.saturating_add(room_bytes(node)).saturating_add(held_bytes(view, volume, node.id));
         }
     }
     let copies = volume.settings.replicas as usize;
-    let needed = holders.iter().map(|node| held_bytes(*node)).fold(0, u64::saturating_add) / copies as u64;
-    let room = shared_out(machines.values().copied().collect(), copies);
+    let needed = holders.iter().map(|node| held_bytes(view, volume, *node)).fold(0, u64::saturating_add)
+        / copies as u64;
+    let promised = arriving_bytes(view, volume, wanted) / copies as u64;
+    let room = shared_out(machines.values().copied().collect(), copies).saturating_sub(promised);
     let (code, lack) = if machines.len() < copies {
         ("too_few_nodes", format!("each needs a machine of its own, and it can use {}", machines.len()))
     } else if room < needed {
-        ("no_room", format!("each takes {}, and there is room for {}", Size(needed), Size(room)))
+        let beside = if promised > 0 { " beside the volumes that are moving there" } else { "" };
+        ("no_room", format!("each takes {}, and there is room for {}{beside}", Size(needed), Size(room)))
     } else {
         return Ok(());
     };
