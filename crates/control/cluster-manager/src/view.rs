@@ -274,6 +274,7 @@ impl View<'_> {
         };
         v1::Node {
             awaited_by: String::new(),
+            drain_obstacle: String::new(),
             id: node.id.0,
             name: node.name.clone(),
             data_address: node.data_address.clone(),

@@ -2,9 +2,10 @@
 
 use crate::view::{View, excluded};
 use quoin_api::v1;
-use quoin_cluster::planner::repair::Obstacle;
+use quoin_cluster::planner::repair::{Fate, Obstacle, Rehearsal};
 use quoin_cluster::{Node, Placement, Replica, Segment, Volume};
 use quoin_types::{NodeId, SegmentId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const IN_OUTAGE: &str = "no copies are moved while so many machines are silent";
 
@@ -38,6 +39,35 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
         planned: Some(view.duties.repair.has_planned_drain(node.id)),
         ..Default::default()
     }
+}
+
+/// Why a drain would leave one of a node's copies without a place. This looks for the places of all of them.
+pub(crate) fn rehearse(view: &View<'_>, node: &Node) -> Option<String> {
+    let View { state, live, duties } = *view;
+    let gone = BTreeSet::from([node.id]);
+    let mut candidates = view.candidates();
+    candidates.online.retain(|candidate| candidate.node != node.id);
+    let (volume, fate) = duties.repair.with_situation(*view, &candidates, |situation| {
+        let mut rehearsal = Rehearsal::new(state, situation, &gone);
+        if node.health.is_online() && view.fault_of(node).is_none() {
+            rehearsal.only_move();
+        }
+        let volumes = state.volumes_on(node.id).map(|(id, _)| &state.volumes()[&id]);
+        volumes.filter(|volume| !volume.deleting).find_map(|volume| {
+            let mut means = BTreeMap::new();
+            let mean = |on| *means.entry(on).or_insert_with(|| live.mean_copy_bytes(state, volume.id, on));
+            let mut fates = rehearsal.rebuild(volume, mean).into_iter().map(|(fate, _)| fate);
+            Some((volume, fates.find(|fate| matches!(fate, Fate::NoMachine | Fate::NoRoom))?))
+        })
+    })?;
+    let placement = &volume.settings.placement;
+    let lacks = if fate == Fate::NoRoom { "has room for" } else { "can take" };
+    Some(format!(
+        "no other disk of the pool {} {lacks} that of volume {}{}",
+        placement.pool(),
+        volume.name,
+        closed(view, Some(node.id), placement)
+    ))
 }
 
 /// Why a node's outdated copy of a volume is kept.

@@ -12,7 +12,8 @@ pub(crate) async fn all(client: &Client) -> Result<Vec<Node>, Failure> {
 
 /// The node with this name or number.
 pub(crate) async fn get(client: &Client, name: &str) -> Result<Node, Failure> {
-    match client.ask(Cluster::get_node, GetNodeRequest { name: name.to_owned() }).await {
+    match client.ask(Cluster::get_node, GetNodeRequest { name: name.to_owned(), rehearse_drain: false }).await
+    {
         Err(status) if status.code() == Code::NotFound => {
             let nodes = all(client).await.unwrap_or_default();
             let names: Vec<String> = nodes.into_iter().map(|node| node.name).take(8).collect();

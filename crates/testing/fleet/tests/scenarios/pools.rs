@@ -97,6 +97,35 @@ fn a_move_leaves_room_for_the_volumes_that_are_still_on_their_way() {
 }
 
 #[test]
+fn the_rehearsal_of_a_drain_wants_a_working_disk_with_room_in_the_pool_and_away_from_the_other_copies() {
+    let mut fleet = with_pools();
+    let obstacle = |fleet: &mut Fleet, node: u64| {
+        fleet.run(10 * SECOND);
+        fleet
+            .call(v1::GetNodeRequest { name: format!("node-{node}"), rehearse_drain: true })
+            .unwrap()
+            .drain_obstacle
+    };
+    let add = |fleet: &mut Fleet, machine: &str, bytes| {
+        fleet.add_node_with(|node| {
+            node.set_machine(machine);
+            node.set_capacity(bytes);
+        });
+    };
+    add(&mut fleet, "machine-2", 1 << 40);
+    assert_eq!(obstacle(&mut fleet, 1), "no other disk of the pool default can take that of volume volume-1");
+    assert_eq!([2, 4].map(|node| obstacle(&mut fleet, node)), ["", ""]);
+    add(&mut fleet, "machine-1", 100 << 30);
+    assert!(obstacle(&mut fleet, 1).contains("has room for that of volume volume-2"));
+
+    fleet.nodes[1].kill();
+    assert_eq!(obstacle(&mut fleet, 2), "");
+    let spare = id_of(&fleet, 7).0;
+    set_mode(&mut fleet, spare, v1::NodeMode::Cordoned);
+    assert!(obstacle(&mut fleet, 2).contains("node-7 is cordoned"));
+}
+
+#[test]
 fn capacity_and_overcommitment_are_those_of_the_pool() {
     let mut fleet = with_pools();
     let mut capacity = |pool| {

@@ -84,7 +84,8 @@ impl World {
         self.inquire(set_mode(name, NodeMode::Draining))?;
         let end = self.now + HEALING_MAX;
         loop {
-            let answer = self.inquire(Request::GetNode(v1::GetNodeRequest { name: name.into() }))?;
+            let answer = self
+                .inquire(Request::GetNode(v1::GetNodeRequest { name: name.into(), rehearse_drain: false }))?;
             let drain =
                 if let Some(Answer::Reply(Reply::GetNode(node))) = answer { node.drain } else { None };
             match drain {

@@ -4,6 +4,7 @@ use super::lookup::node_called;
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
 use crate::machines::Machines;
 use crate::stopping::Stopping;
+use crate::view::drain;
 use quoin_api::{pools, v1};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
@@ -22,7 +23,15 @@ pub(crate) fn list(_: &v1::ListNodesRequest, cx: &Context<'_>) -> Next<v1::ListN
 }
 
 pub(crate) fn get(request: &v1::GetNodeRequest, cx: &Context<'_>) -> Next<v1::Node> {
-    cx.read(|view| Ok(view.single_node(node_called(view.state, &request.name)?)))
+    // A new leader would not count on the nodes that it has not heard yet.
+    if request.rehearse_drain && cx.live.is_leader_new() && cx.view().candidates().unknown > 0 {
+        return Ok(Step::TryAgain);
+    }
+    cx.read(|view| {
+        let node = node_called(view.state, &request.name)?;
+        let obstacle = request.rehearse_drain.then(|| drain::rehearse(&view, node)).flatten();
+        Ok(v1::Node { drain_obstacle: obstacle.unwrap_or_default(), ..view.single_node(node) })
+    })
 }
 
 /// Forgets a node that is gone for good.
@@ -37,11 +46,8 @@ pub(crate) fn remove(request: &v1::RemoveNodeRequest, cx: &mut Context<'_>) -> N
 /// The command that removes a node, unless its disk may have the only good copy of some blocks (rule D1).
 pub(super) fn removal(cx: &Context<'_>, node: &Node) -> Result<RemoveNode, Refused> {
     if let Some(volume) = cx.view().kept_for_blocks_on(node).next() {
-        let message = format!(
-            "storage node `{}` is still needed: {}",
-            node.name,
-            crate::view::drain::may_have_lost_blocks(volume)
-        );
+        let message =
+            format!("storage node `{}` is still needed: {}", node.name, drain::may_have_lost_blocks(volume));
         let hint = format!(
             "start it again; if its disk is gone, first overwrite the blocks and delete the snapshots that `quoin volume show {}` lists",
             volume.name

@@ -40,6 +40,11 @@ impl<'a> Rehearsal<'a> {
         Self { state, situation, gone, places: Places::new(state, situation), tried: 0 }
     }
 
+    /// Leaves the last free space to repairs, as the drain of a working node does.
+    pub fn only_move(&mut self) {
+        self.places.begin_moves();
+    }
+
     /// Whether the loss would be taken for an [`Outage`].
     pub fn is_outage(&self) -> bool {
         Outage::without(self.state, self.situation.now, self.gone).is_some()

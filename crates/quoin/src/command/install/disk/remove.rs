@@ -8,18 +8,14 @@ use crate::command::install::record::{Disk, Record};
 use crate::command::install::service::Service;
 use crate::command::install::{StepArgs, membership};
 use crate::command::node::{drain, lookup};
-use crate::command::volume;
 use crate::common_args::ClientArgs;
 use crate::failure::Failure;
-use crate::units::size::Size;
 use crate::view::words;
 use clap::Args;
 use quoin_api::v1::{
-    ListNodesRequest, Node, NodeHealth, NodeMode, RemoveNodeRequest, Replica, ReplicaRole, Segment,
-    SetNodeModeRequest, Volume,
+    GetNodeRequest, ListNodesRequest, Node, NodeMode, RemoveNodeRequest, SetNodeModeRequest,
 };
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tonic::{Code, Status};
 
@@ -46,7 +42,7 @@ pub(crate) async fn run(args: RemoveArgs, common: &ClientArgs) -> Result<(), Fai
     let client = if has_ca { membership::as_admin(&host) } else { membership::as_machine(&host) }?;
     let all = host.ask(&client, Cluster::list_nodes, ListNodesRequest {}).await??.nodes;
     if let Some(node) = all.iter().find(|node| node.name == name) {
-        check_places(node, &all, &volume::lookup::on_node(&client, node.id).await?)?;
+        check_places(&host, &client, &name).await?;
         move_copies(&host, &args, &client, node).await?;
     }
     service.disable(&host)?;
@@ -92,58 +88,15 @@ fn find<'a>(record: &'a Record, given: &Path) -> Result<&'a Disk, Failure> {
 }
 
 /// Refuses what could only end as a drain that is stuck, or with a volume that lacks a copy.
-fn check_places(node: &Node, all: &[Node], volumes: &[Volume]) -> Result<(), Failure> {
-    let name = &node.name;
-    let refusal = |why: String| {
-        Failure::failed(format!("the copies on {name} have nowhere to go: {why}")).hint(format!(
-            "add or bring back a disk first, or use `quoin volume set-copies`; to swap this disk for a new one, run `quoin disk replace {name}`"
-        ))
-    };
-    let mut free = BTreeMap::new();
-    for volume in volumes {
-        for places in volume.segments.iter().filter_map(|segment| places(node, all, volume, segment)) {
-            if places.is_empty() {
-                let pool = volume.pool();
-                return Err(refusal(format!(
-                    "no other disk of the pool {pool} can take that of volume {}",
-                    volume.name
-                )));
-            }
-            free.extend(
-                places.iter().map(|other| (other.id, other.free_bytes.unwrap_or(other.capacity_bytes))),
-            );
-        }
+async fn check_places(host: &Host, client: &Client, name: &str) -> Result<(), Failure> {
+    let request = GetNodeRequest { name: name.to_owned(), rehearse_drain: true };
+    let why = host.ask(client, Cluster::get_node, request).await??.drain_obstacle;
+    if why.is_empty() {
+        return Ok(());
     }
-    let free_bytes = free.values().copied().fold(0, u64::saturating_add);
-    // During a drain, the copies that are moving would count twice.
-    if !free.is_empty() && node.drain.is_none() && node.used_bytes > free_bytes {
-        return Err(refusal(format!(
-            "they need {}, and only {} is free",
-            Size(node.used_bytes),
-            Size(free_bytes)
-        )));
-    }
-    Ok(())
-}
-
-/// The nodes that could take this node's copy of a segment; `None` if the segment needs none.
-fn places<'a>(node: &Node, all: &'a [Node], volume: &Volume, segment: &Segment) -> Option<Vec<&'a Node>> {
-    let counts = |copy: &&Replica| copy.role() == ReplicaRole::Voter || words::is_outdated(copy);
-    let holds = |other: &Node| segment.replicas.iter().filter(counts).any(|copy| copy.node == other.id);
-    if !holds(node) {
-        return None;
-    }
-    let staying: Vec<&Node> = all.iter().filter(|other| other.id != node.id && holds(other)).collect();
-    let labels = || volume.placement.iter().flat_map(|placement| &placement.on);
-    let suits = |other: &&Node| {
-        other.health() == NodeHealth::Online
-            && !matches!(other.mode(), NodeMode::Cordoned | NodeMode::Draining)
-            && other.pool() == volume.pool()
-            && labels().all(|(key, value)| other.labels.get(key) == Some(value))
-            && !holds(other)
-            && (other.machine == node.machine || staying.iter().all(|holder| holder.machine != other.machine))
-    };
-    (staying.len() < volume.replicas as usize).then(|| all.iter().filter(suits).collect())
+    Err(Failure::failed(format!("the copies on {name} have nowhere to go: {why}")).hint(format!(
+        "add or bring back a disk first, or use `quoin volume set-copies`; to swap this disk for a new one, run `quoin disk replace {name}`"
+    )))
 }
 
 async fn move_copies(host: &Host, args: &RemoveArgs, client: &Client, node: &Node) -> Result<(), Failure> {
@@ -195,28 +148,6 @@ fn refused(status: Status, verb: &str, name: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_api::pools::LABEL;
-
-    fn node(id: u64, machine: &str) -> Node {
-        let health = NodeHealth::Online.into();
-        Node { id, machine: machine.into(), health, used_bytes: 5, free_bytes: Some(10), ..Node::default() }
-    }
-
-    #[test]
-    fn a_copy_needs_a_working_disk_with_room_in_its_pool_and_away_from_the_other_copies() {
-        let copy = |node| Replica { node, role: ReplicaRole::Voter.into(), ..Replica::default() };
-        let segments = vec![Segment { replicas: vec![copy(1), copy(2)], ..Segment::default() }];
-        let volumes = [Volume { replicas: 2, segments, ..Volume::default() }];
-        let fits =
-            |spare| check_places(&node(1, "a"), &[node(1, "a"), node(2, "b"), spare], &volumes).is_ok();
-        assert!(fits(node(3, "a")) && fits(node(3, "c")));
-        assert!(!fits(node(3, "b")));
-        assert!(!fits(Node { labels: [(LABEL.into(), "hdd".into())].into(), ..node(3, "c") }));
-        assert!(!fits(Node { mode: NodeMode::Cordoned.into(), ..node(3, "c") }));
-        assert!(!fits(Node { health: NodeHealth::Unreachable.into(), ..node(3, "c") }));
-        assert!(!fits(Node { free_bytes: Some(4), ..node(3, "c") }));
-        assert_eq!(check_places(&node(3, "c"), &[], &volumes), Ok(()));
-    }
 
     #[test]
     fn a_device_is_not_taken_for_the_disk_that_once_had_its_name() {
