@@ -36,11 +36,6 @@ pub(super) fn read_manager(text: &str) -> Result<String, String> {
     read(text.trim()).map(|host| format!("{host}:{MANAGER_PORT}")).or_else(with_port)
 }
 
-/// An address without its port.
-pub(super) fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
-}
-
 /// `None` for a DNS name.
 pub(super) fn ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()

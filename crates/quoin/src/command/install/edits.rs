@@ -1,9 +1,9 @@
 //! Brings the record in line with the roles' files, which the operator may have edited. Nothing here reads or writes one.
 
-use super::address::host_of;
 use super::record::Record;
 use super::service::Service;
 use super::settings;
+use quoin_cluster::machine::host_of;
 use std::collections::BTreeSet;
 
 /// `is_own` tells whether this machine has an address.

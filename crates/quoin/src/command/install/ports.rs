@@ -1,7 +1,6 @@
 //! Tries the ports between this machine and the others, in both directions. A firewall lets every role start, because
 //! they only call the managers, and then the first write hangs. This only warns, and changes no firewall.
 
-use super::address::host_of;
 use super::host::Host;
 use super::record::Record;
 use super::service::Service;
@@ -10,6 +9,7 @@ use crate::client::Cluster;
 use crate::failure::Failure;
 use futures_util::future::join_all;
 use quoin_api::v1::{ClusterStatus, GetStatusRequest, Manager, NodeHealth, TryPortsRequest};
+use quoin_cluster::machine::host_of;
 use quoin_diagnosis::words::list;
 use quoin_rpc::{Managers, ports};
 use std::collections::{BTreeMap, BTreeSet};

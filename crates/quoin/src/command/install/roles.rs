@@ -1,6 +1,5 @@
 //! Starts the roles of a machine that the managers have admitted.
 
-use super::address::host_of;
 use super::host::Host;
 use super::record::Record;
 use super::service::Service;
@@ -12,6 +11,7 @@ use crate::{files, installed};
 use quoin_api::v1::{
     AddManagerRequest, FetchAuthoritiesRequest, ReplaceManagerRequest, TransferLeaderRequest,
 };
+use quoin_cluster::machine::host_of;
 use quoin_identity::Authority;
 use quoin_rpc::Refusal;
 use quoin_types::hex;

@@ -10,7 +10,7 @@ use quoin_types::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// How many volumes are considered at once. The next second has the next ones.
+/// How many volumes are considered at once.
 const CONSIDERED: usize = 512;
 
 /// Whether a copy is the one that is kept near the volume's clients. If there are none now, they will probably return
@@ -24,9 +24,7 @@ pub(super) fn is_local(state: &State, situation: &Situation<'_>, volume: &Volume
 /// Adds the next moves to a plan.
 pub(super) fn plan(state: &State, situation: &Situation<'_>, places: &mut Places<'_>, plan: &mut Plan) {
     let machines = nodes_by_machine(state, situation);
-    let turns = state.index.local.len().div_ceil(CONSIDERED).max(1);
-    let ids =
-        state.index.local.iter().skip(situation.second() as usize % turns * CONSIDERED).take(CONSIDERED);
+    let ids = situation.in_turn(state.index.local.iter(), CONSIDERED);
     for volume in ids.filter_map(|id| state.volumes().get(id)) {
         let Some(targets) =
             situation.gateways.client_machine(volume).and_then(|machine| machines.get(machine))

@@ -6,14 +6,12 @@ use crate::commands::{SegmentAt, SegmentChange};
 use crate::planner::sizes::Size;
 use crate::{Reason, State, Volume, VolumeStage};
 
-/// How many volumes are considered at once. The next second has the next ones.
+/// How many volumes are considered at once.
 const CONSIDERED: usize = 256;
 
 /// Adds the next moves to a plan.
 pub(super) fn plan(state: &State, situation: &Situation<'_>, places: &mut Places<'_>, plan: &mut Plan) {
-    let turns = state.relocating_volumes().len().div_ceil(CONSIDERED).max(1);
-    let volumes =
-        state.relocating_volumes().skip(situation.second() as usize % turns * CONSIDERED).take(CONSIDERED);
+    let volumes = situation.in_turn(state.relocating_volumes(), CONSIDERED);
     for volume in volumes.filter(|volume| volume.stage() == VolumeStage::Ready) {
         if !situation.gateways.can_copy(volume) {
             plan.blocked_relocations

@@ -11,6 +11,7 @@ use crate::state::State;
 use crate::volume::Volume;
 use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::{Skip, Take};
 use std::time::Duration;
 
 /// Some replicas, by segment.
@@ -98,6 +99,12 @@ impl Situation<'_> {
     /// The current second. Each plan uses it to pick a different slice of a long list.
     pub(super) fn second(&self) -> u64 {
         self.now.as_millis() / 1000
+    }
+
+    /// The slice of a long list that this second's plan considers. The next second has the next one.
+    pub(super) fn in_turn<I: ExactSizeIterator>(&self, all: I, most: usize) -> Take<Skip<I>> {
+        let turns = all.len().div_ceil(most).max(1);
+        all.skip(self.second() as usize % turns * most).take(most)
     }
 
     pub(super) fn condition(&self, node: NodeId) -> &Condition {

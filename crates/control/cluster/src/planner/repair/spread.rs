@@ -8,7 +8,7 @@ use crate::planner::sizes::Size;
 use crate::{Feature, Reason, State, Volume, VolumeStage};
 use std::collections::BTreeSet;
 
-/// How many volumes are considered at once. The next second has the next ones.
+/// How many volumes are considered at once.
 const CONSIDERED: usize = 64;
 
 /// Some of the volumes whose copies are in fewer machines or zones than they could be now.
@@ -31,8 +31,7 @@ pub(super) fn volumes<'a>(state: &'a State, situation: &Situation<'_>) -> Vec<(&
             );
         }
     }
-    let turns = found.len().div_ceil(CONSIDERED).max(1);
-    found.into_iter().skip(situation.second() as usize % turns * CONSIDERED).take(CONSIDERED).collect()
+    situation.in_turn(found.into_iter(), CONSIDERED).collect()
 }
 
 /// Adds the next moves to a plan.

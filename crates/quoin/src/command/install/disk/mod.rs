@@ -15,6 +15,7 @@ use crate::command::node::lookup;
 use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::files::{self, cannot};
+use crate::options::value::PoolName;
 use crate::transient;
 use crate::units::size::Size;
 use crate::view::words;
@@ -54,8 +55,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "SIZE")]
     capacity: Option<Size>,
     /// Keep it for the volumes that ask for this pool [default: the pool that its node has, or `default`]
-    #[arg(long, value_name = "NAME", value_parser = pool::read)]
-    pool: Option<String>,
+    #[arg(long, value_name = "NAME")]
+    pool: Option<PoolName>,
     #[command(flatten)]
     steps: StepArgs,
 }
@@ -85,7 +86,7 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     let name = record.node(&disk.name);
     let node = all.iter().find(|node| node.name == name);
     let pool = match &args.pool {
-        Some(pool) => pool::check(&host, &client, pool, node).await.map(|()| pool.clone())?,
+        Some(PoolName(pool)) => pool::check(&client, pool, node).await.map(|()| pool.clone())?,
         None => pool::present(&disk, node)?,
     };
     disk.pool = (pool != pools::DEFAULT).then(|| pool.clone());

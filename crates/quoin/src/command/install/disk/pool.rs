@@ -1,13 +1,13 @@
 //! Chooses a disk's pool, and notices when it may be the wrong one. It changes nothing.
 
 use super::source::Source;
-use crate::client::{Client, Cluster};
-use crate::command::install::host::Host;
+use crate::client::Client;
 use crate::command::install::record::{Disk, Record};
 use crate::command::install::service::Service;
+use crate::command::volume::relocation;
 use crate::failure::Failure;
-use quoin_api::pools::{self, DEFAULT};
-use quoin_api::v1::{GetStatusRequest, Node};
+use quoin_api::pools::DEFAULT;
+use quoin_api::v1::Node;
 use rustix::fs::{major, minor};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -16,25 +16,10 @@ use std::path::Path;
 pub(super) const ROTATING_HINT: &str = "`--pool hdd` keeps a disk for the volumes that ask for it; \
                                         ignore this if the disk is virtual, and only claims to rotate";
 
-pub(super) fn read(text: &str) -> Result<String, String> {
-    pools::check_name(text).map(|()| text.to_owned())
-}
-
 /// Refuses a pool in which the managers would not register the node.
-pub(super) async fn check(
-    host: &Host,
-    client: &Client,
-    pool: &str,
-    node: Option<&Node>,
-) -> Result<(), Failure> {
-    let status = host.ask(client, Cluster::get_status, GetStatusRequest { brief: true }).await??;
-    check_allowed(pool, node, status.knows_pools)
-}
-
-fn check_allowed(pool: &str, node: Option<&Node>, are_pools_known: bool) -> Result<(), Failure> {
-    if pool != DEFAULT && !are_pools_known {
-        return Err(Failure::failed("not all cluster managers know pools yet")
-            .hint("upgrade them first; `quoin manager list` shows their versions"));
+pub(super) async fn check(client: &Client, pool: &str, node: Option<&Node>) -> Result<(), Failure> {
+    if pool != DEFAULT {
+        relocation::check_managers(client).await?;
     }
     let has_copies = |node: &&Node| node.drain.as_ref().map_or(node.replicas, |drain| drain.copies) > 0;
     node.filter(has_copies).map_or(Ok(()), |node| check_is_in(node, pool))
@@ -79,18 +64,4 @@ fn rotates(path: &Path) -> Option<bool> {
     };
     // A partition has the queue of its disk.
     Some(read("queue").or_else(|_| read("../queue")).ok()?.trim() == "1")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pool_needs_new_managers_and_a_node_without_copies() {
-        let used = Node { replicas: 1, ..Node::default() };
-        assert!(check_allowed("hdd", None, false).is_err());
-        assert!(check_allowed("hdd", Some(&used), true).is_err());
-        assert_eq!(check_allowed(DEFAULT, Some(&used), false), Ok(()));
-        assert_eq!(check_allowed("hdd", Some(&Node::default()), true), Ok(()));
-    }
 }

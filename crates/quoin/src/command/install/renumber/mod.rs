@@ -5,7 +5,6 @@
 
 mod rewrite;
 
-use super::address::host_of;
 use super::host::{Host, output_of};
 use super::record::{Change, Record};
 use super::service::Service;
@@ -16,6 +15,7 @@ use crate::failure::Failure;
 use crate::files;
 use futures_util::future::join_all;
 use quoin_api::v1::{GetStatusRequest, ListManagersRequest, NodeHealth};
+use quoin_cluster::machine::host_of;
 use tonic::Status;
 
 const CONSOLE_UNIT: &str = "quoin-console.service";
