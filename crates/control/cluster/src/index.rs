@@ -79,6 +79,8 @@ pub(crate) struct Index {
     pub(crate) crowded: BTreeSet<VolumeId>,
     /// Volumes whose copies move because their placement was changed.
     pub(crate) relocating: BTreeSet<VolumeId>,
+    /// See [`State::has_pools`].
+    pub(crate) has_pools: bool,
     /// Volumes in a group of snapshots that is not ready yet.
     pub(crate) grouped: BTreeSet<VolumeId>,
     /// Tombstones.
@@ -111,11 +113,17 @@ impl Index {
     /// Builds the index of a state that came as a snapshot. Everything counts as changed at the state's revision.
     pub(crate) fn build(state: &State) -> Self {
         let mut index = Self { built: state.revision, roster: state.revision, ..Self::default() };
+        index.note_pools(&state.nodes);
         for volume in state.volumes.values() {
             index.add(volume, &state.nodes, state.revision);
             index.place(volume, None, state.revision);
         }
         index
+    }
+
+    /// A node has changed its pool, or nodes were added with theirs or removed.
+    pub(crate) fn note_pools(&mut self, nodes: &BTreeMap<NodeId, Node>) {
+        self.has_pools = nodes.values().any(|node| !node.pool.is_empty());
     }
 
     fn add(&mut self, volume: &Volume, nodes: &BTreeMap<NodeId, Node>, revision: u64) {

@@ -24,6 +24,8 @@ impl State {
         for absence in self.nodes().values().filter_map(|node| node.health.absence()) {
             assert!(absence.since <= self.time(), "an absence begins in the future");
         }
+        let has_pools = self.nodes().values().any(|node| !node.pool.is_empty());
+        assert_eq!(self.has_pools(), has_pools, "the index knows whether there are pools");
         self.check_replicas();
     }
 

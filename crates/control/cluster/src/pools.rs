@@ -80,7 +80,7 @@ impl State {
 
     /// Whether any storage node is outside the default pool.
     pub fn has_pools(&self) -> bool {
-        self.nodes.values().any(|node| !node.pool.is_empty())
+        self.index.has_pools
     }
 
     /// The volumes with copies that have to move because their placement was changed.

@@ -96,6 +96,7 @@ impl RegisterNode {
         }
         state.nodes.insert(id, node);
         if enters_pool {
+            state.index.note_pools(&state.nodes);
             state.relabelled(id);
         }
         if let Some(node) = &known

@@ -39,6 +39,7 @@ impl RemoveNode {
         let places = places_elsewhere(state, &node)?;
         retire::retire_disk(state, &node, |segment| places.get(&segment).copied());
         state.nodes.remove(&id);
+        state.index.note_pools(&state.nodes);
         state.roster_changed(Some(id));
         state.record("node_removed", &node.name, format!("storage node {} was removed", node.name));
         if state.security.has_authority() {

@@ -69,6 +69,7 @@ pub(super) fn add_all(
         places.push((node.id, node.disk));
         state.nodes.insert(node.id, node);
     }
+    state.index.note_pools(&state.nodes);
     Ok((places, listed.into_iter().map(|node| node.name).collect()))
 }
 
