@@ -217,3 +217,33 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
 fn managers_work_with_gateways_and_storage_nodes_of_the_last_release() {
     work_with_members_of(Version::Released);
 }
+
+#[test]
+fn pools_are_refused_until_the_managers_are_upgraded() {
+    let mut roles = Roles::setup().version(Version::Released).start();
+    let quoin = |roles: &Roles, line: &str| roles.quoin(&Vec::from_iter(line.split(' ')));
+    let commands = ["volume set db --pool hdd", "volume create archive --size 16MiB --copies 1 --pool hdd"];
+    roles.version = Version::Current;
+    roles.start_gateway("gateway-1");
+    quoin(&roles, "volume create db --size 16MiB --copies 1").ok();
+    roles.start_node_with(4, "pool = \"hdd\"");
+    roles.finish("node-4");
+    assert!(roles.log("node-4").contains("upgrade all managers first"));
+    quoin(&roles, "node show node-4").code(3);
+    for command in commands {
+        let refused = quoin(&roles, command).code(1);
+        assert!(refused.stderr.contains("too old for pools"), "{refused:?}");
+    }
+
+    manager(&mut roles, 1, Version::Current);
+    // The managers change to the new format a moment after their start.
+    until("the managers to know pools", PATIENCE, || {
+        let refused = quoin(&roles, commands[0]).code(1).stderr;
+        if refused.contains("no storage node is in pool hdd") { Ok(()) } else { Err(refused) }
+    });
+    roles.start_node_with(5, "pool = \"hdd\"");
+    roles.until_ready();
+    for command in commands {
+        assert!(quoin(&roles, command).ok().stdout.contains("in pool hdd"), "{command}");
+    }
+}
