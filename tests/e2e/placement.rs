@@ -68,6 +68,7 @@ fn a_volume_moves_to_another_pool_under_load_with_its_snapshot() {
     load.until_more(100, PATIENCE);
     let work = load.stop();
     assert!(quoin("volume create old --from db@before").ok().stdout.contains("in pool hdd"));
+    assert!(quoin("volume list").ok().stdout.contains("  hdd"));
     assert_eq!(roles.json(&["status"])["pools"][1]["provisioned_bytes"], 256 << 20);
 
     for n in 1..=3 {

@@ -129,6 +129,7 @@ pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
 /// A table of volumes.
 pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, indent: usize) -> String {
     let has_shared = volumes.iter().any(|volume| volume.shared);
+    let has_pools = volumes.iter().any(|volume| volume.pool() != quoin_api::pools::DEFAULT);
     let has_retained = volumes.iter().any(|volume| volume.retained);
     let row = |volume: &v1::Volume| {
         let mut row = vec![
@@ -142,6 +143,7 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
             volume_state(volume, paint),
             attachment(volume, paint),
         ];
+        row.extend(has_pools.then(|| volume.pool().to_owned()));
         row.extend(has_shared.then(|| match volume.shared {
             true => words::count(volume.publications.len(), "gateway", "gateways"),
             false => "-".to_owned(),
@@ -154,6 +156,7 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
     };
     let mut heading =
         vec!["ID", "NAME", "SIZE", "COPIES", "USED", "BY SNAPSHOTS", "DURABILITY", "STATE", "ATTACHED TO"];
+    heading.extend(has_pools.then_some("POOL"));
     heading.extend(has_shared.then_some("SHARED BY"));
     heading.extend(with_labels.then_some("LABELS"));
     heading.extend(has_retained.then_some("RETAINED FOR"));
