@@ -139,6 +139,10 @@ features! {
     MaintenanceOwners = V8;
     /// Storage nodes can be in pools, and the placement of a volume can be changed.
     Pools = V8, "pools";
+    /// A volume can keep to some zones.
+    Zones = V8;
+    /// A restore starts the time again after which the backups of the others of its group expire.
+    GroupExpiry = V8;
 }
 
 impl State {

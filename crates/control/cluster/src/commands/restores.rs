@@ -2,7 +2,7 @@
 
 use super::backups::{begin, check_room};
 use super::rollback::{begin_rollback, check_may_roll_back, mark_name};
-use super::{CreateVolume, Outcome};
+use super::{CreateVolume, Outcome, series};
 use crate::backups::Task;
 use crate::codec::codec;
 use crate::restores::{BackupRef, PinPrefix, PinTask, PinTerms, Restore, UnclaimedPin, UnpinTask};
@@ -109,7 +109,7 @@ codec!(RestoreVolume <=> v1::RestoreVolumeCommand { create, job, source_key });
 
 impl RestoreVolume {
     pub(super) fn needs(&self) -> Format {
-        if self.source_key.is_some() { Format::V7 } else { self.create.needs().max(Format::V6) }
+        self.create.needs().max(if self.source_key.is_some() { Format::V7 } else { Format::V6 })
     }
 
     /// Checks whether the backup fits into the volume, and returns its pin.
@@ -129,9 +129,12 @@ impl RestoreVolume {
         volume.ancestors = state.ancestors_after(&volume, &pin);
         volume.dismissed_notices =
             state.dismissed_for(Some(pin.task.backup.cluster_id), pin.task.backup.volume_id);
+        let is_temporary = volume.settings.labels.contains_key(TEMPORARY_LABEL);
+        if !is_temporary {
+            series::put_off_expiry(state, &pin);
+        }
         let (id, name, restore) = (volume.id, &self.create.name, state.claim(pin));
         let text = format!("volume {name} was created from {}", restore.backup);
-        let is_temporary = volume.settings.labels.contains_key(TEMPORARY_LABEL);
         let source = Source { fill: !is_temporary || !is_same, ..restore.source(id) };
         state.insert_volume(Volume { source: Some(source), restores: vec![restore], ..volume });
         state.record("volume_created", name, text);

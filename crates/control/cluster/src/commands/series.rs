@@ -7,6 +7,7 @@ use super::backups::begin;
 use crate::backups::{Job, JobStage, RepositoryId, Series, Task};
 use crate::planner::expiry::Deletion;
 use crate::policy::Policy;
+use crate::restores::UnclaimedPin;
 use crate::series::{Origin, Record};
 use crate::{Feature, Snapshot, State};
 use quoin_types::{SnapshotId, VolumeId};
@@ -78,6 +79,20 @@ pub(super) fn note_deletion(state: &mut State, id: VolumeId) {
         }
         if !policies.is_empty() {
             record.deletion = Some(Deletion { unix_ms, counted_ms: 0, counted_unix_ms: unix_ms, policies });
+        }
+    }
+}
+
+/// A backup is restored. The others of its group may follow much later, so they are kept as if just deleted.
+pub(super) fn put_off_expiry(state: &mut State, UnclaimedPin { task, found, .. }: &UnclaimedPin) {
+    let (unix_ms, backup) = (state.unix_ms(), &task.backup);
+    if !state.supports(Feature::GroupExpiry) || state.cluster_id() != Some(backup.cluster_id) {
+        return;
+    }
+    for volume in found.group.iter().filter(|volume| **volume != backup.volume_id) {
+        let record = state.backups.records.get_mut(&(*volume, backup.repository_id));
+        if let Some(deletion) = record.and_then(|record| record.deletion.as_mut()) {
+            (deletion.unix_ms, deletion.counted_ms, deletion.counted_unix_ms) = (unix_ms, 0, unix_ms);
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::backup_policies::{after_hours, assert_no_problem, objects, on_monday,
 use crate::lineage::*;
 use crate::movers::Site;
 use crate::policies::set;
+use crate::restores::{backup, pinning, pins, to_new};
 use crate::series::pin_first;
 use crate::*;
 use quoin_backup::unpin;
@@ -101,4 +102,23 @@ fn the_time_begins_again_when_the_managers_are_recovered() {
     site.fleet.run(10 * SECOND);
     assert_eq!(left_after(&mut site, 2), 1);
     assert_eq!(left_after(&mut site, 3), 0);
+}
+
+#[test]
+fn the_time_begins_again_for_a_group_when_one_of_its_volumes_is_restored() {
+    let mut site = on_monday();
+    create(&mut site.fleet, "db-log", 3, None).unwrap();
+    set(&mut site.fleet, v1::Policy { group: true, ..for_days(4) });
+    after_hours(&mut site, 0);
+    let (name, log) = (site.names().remove(0), named(&site.fleet, "db-log").id);
+    ["db", "db-log"].into_iter().for_each(|volume| delete(&mut site.fleet, volume));
+    assert_eq!(left_after(&mut site, 3), 1);
+
+    let of_log =
+        backup(&site, &name).map(|one| v1::BackupRef { volume_id: log.0, volume: "db-log".into(), ..one });
+    let request = v1::RestoreVolumeRequest { backup: of_log, ..to_new(&site, "back") };
+    pinning(&mut site, request).unwrap();
+    assert_eq!(pins(&mut site), [], "nothing else keeps the backup of db");
+    assert_eq!(left_after(&mut site, 3), 1);
+    assert_eq!(left_after(&mut site, 2), 0);
 }
