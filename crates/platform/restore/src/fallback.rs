@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub(crate) const PASSES_MAX: usize = 32;
 
 /// The backups that were found to be incomplete.
-#[derive(Default)]
+#[derive(Default, Debug)]
 pub(crate) struct Passes {
     made: BTreeMap<Series, usize>,
     /// The backups of each request that has failed for that reason in the current attempt, with its message.
@@ -29,7 +29,7 @@ impl Passes {
     }
 
     /// Returns whether any of them was marked.
-    fn mark(&mut self, all: &mut [Listed], tried: &[(Series, JobId)]) -> bool {
+    pub(crate) fn mark(&mut self, all: &mut [Listed], tried: &[(Series, JobId)]) -> bool {
         let mut has_marked = false;
         for listed in all.iter_mut().filter(|one| tried.iter().any(|(series, _)| *series == one.series)) {
             let series = listed.series;

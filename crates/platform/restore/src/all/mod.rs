@@ -4,10 +4,12 @@ mod rehearsal;
 mod rivals;
 
 pub use rehearsal::{AT_ONCE, Rehearsed, rehearse};
+pub(crate) use rivals::survivors;
 
 use crate::claims::claim_name;
 use crate::groups::{SETBACK_MS_MAX, common_backups};
 use crate::listing::LIST_HINT;
+use crate::returning::RETURNS_LABEL;
 use crate::{NAMESPACE_LABEL, Obstacle, Question};
 use quoin_api::v1::{Volume, VolumeState};
 use quoin_backup::{Backup, Series};
@@ -58,7 +60,7 @@ pub enum Step<'a> {
     Restore(&'a Backup),
     /// An earlier run has restored the backup with this name.
     Keep(&'a str),
-    /// The volume itself is still in this cluster.
+    /// The volume itself is still in this cluster, or its claim has returned.
     Leave,
 }
 
@@ -80,19 +82,32 @@ impl<'a> Choice<'a> {
 
     /// The label by which a later run knows that the volume was restored from this backup.
     pub fn label_for(&self, backup: &Backup) -> (String, String) {
-        (RESTORED_FROM.to_owned(), format!("{}/{}", self.series, backup.about.name))
+        restored_from(self.series, backup)
     }
+}
+
+/// The label of a volume that was restored from this backup.
+pub fn restored_from(series: Series, backup: &Backup) -> (String, String) {
+    (RESTORED_FROM.to_owned(), format!("{series}/{}", backup.about.name))
+}
+
+/// The series and the backup that this label names.
+fn origin_of(volume: &Volume) -> Option<(Series, &str)> {
+    let (series, backup) = volume.labels.get(RESTORED_FROM)?.split_once('/')?;
+    Some((series.parse().ok()?, backup))
 }
 
 /// A series with backups, and what has become of its volume here.
 #[derive(Clone, Copy)]
-struct Candidate<'a> {
-    listed: &'a Listed,
-    contender: Contender<'a>,
+pub(crate) struct Candidate<'a> {
+    pub(crate) listed: &'a Listed,
+    pub(crate) contender: Contender<'a>,
     last: &'a Backup,
     is_alive: bool,
     /// The volume that has its name.
     namesake: Option<&'a Volume>,
+    /// The volume of its claim, if that has returned with one of its backups.
+    returned: Option<&'a Volume>,
 }
 
 impl<'a> Candidate<'a> {
@@ -104,7 +119,7 @@ impl<'a> Candidate<'a> {
         self.listed.series.volume.0
     }
 
-    fn volume(&self) -> &'a quoin_backup::Volume {
+    pub(crate) fn volume(&self) -> &'a quoin_backup::Volume {
         &self.last.about.volume
     }
 
@@ -120,15 +135,15 @@ impl<'a> Candidate<'a> {
         format!("{name} (series {series}; last backup: {time}, {data})")
     }
 
-    /// The name of the backup that an earlier run has restored.
-    fn restored(&self) -> Option<&'a str> {
-        let (series, backup) = self.namesake?.labels.get(RESTORED_FROM)?.split_once('/')?;
-        (series == self.listed.series.to_string()).then_some(backup)
+    /// The name of the backup that an earlier run has restored, or that its claim has returned with.
+    pub(crate) fn restored(&self) -> Option<&'a str> {
+        let mut origins = self.namesake.into_iter().chain(self.returned).filter_map(origin_of);
+        origins.find(|(series, _)| *series == self.listed.series).map(|(_, backup)| backup)
     }
 }
 
 /// The backup for each member of a group, by the volume's id. `None` if the group has none of the same instant.
-type Instants<'a> = BTreeMap<u64, Option<&'a Backup>>;
+pub(crate) type Instants<'a> = BTreeMap<u64, Option<&'a Backup>>;
 
 /// Leaves the listing as it was at an earlier time. A backup whose time is unknown may be later.
 fn keep_before(listed: &mut Vec<Listed>, unix_ms: u64) {
@@ -140,18 +155,30 @@ fn keep_before(listed: &mut Vec<Listed>, unix_ms: u64) {
     });
 }
 
-fn make<'a>(listed: &'a [Listed], volumes: &'a [Volume], wish: &Wish) -> Result<Plan<'a>, Question> {
+pub(crate) fn candidates<'a>(listed: &'a [Listed], volumes: &'a [Volume]) -> Vec<Candidate<'a>> {
     let living =
         || volumes.iter().filter(|volume| !volume.retained && volume.state() != VolumeState::Deleting);
     let by_name: BTreeMap<&str, &Volume> = living().map(|volume| (volume.name.as_str(), volume)).collect();
     let ids: BTreeSet<(&[u8], u64)> = living().map(|volume| (&volume.cluster_id[..], volume.id)).collect();
+    let returning = living().filter(|volume| volume.labels.contains_key(RETURNS_LABEL));
+    let by_origin: BTreeMap<(Series, String), &Volume> = returning
+        .filter_map(|volume| Some(((origin_of(volume)?.0, claim_name(&volume.labels)?), volume)))
+        .collect();
     let candidate = |listed: &'a Listed| {
         let (last, Series { cluster, volume }) = (listed.backups.last()?, &listed.series);
         let namesake = by_name.get(last.about.volume.name.as_str()).copied();
         let is_alive = ids.contains(&(&cluster.0[..], volume.0));
-        Some(Candidate { listed, contender: Contender::of(listed)?, last, is_alive, namesake })
+        let returned = claim_name(&last.about.volume.labels)
+            .and_then(|claim| by_origin.get(&(listed.series, claim)).copied())
+            // One that this command has restored has the series' own name.
+            .filter(|volume| volume.name != last.about.volume.name);
+        Some(Candidate { listed, contender: Contender::of(listed)?, last, is_alive, namesake, returned })
     };
-    let all: Vec<Candidate<'a>> = listed.iter().filter_map(candidate).collect();
+    listed.iter().filter_map(candidate).collect()
+}
+
+fn make<'a>(listed: &'a [Listed], volumes: &'a [Volume], wish: &Wish) -> Result<Plan<'a>, Question> {
+    let all = candidates(listed, volumes);
     if let Some(series) =
         wish.choose.iter().find(|series| all.iter().all(|one| one.listed.series != **series))
     {
@@ -222,9 +249,7 @@ fn cluster(families: &[Vec<Candidate<'_>>], wish: &Wish) -> Result<ClusterId, Qu
     }
     let mut times = BTreeMap::<ClusterId, u64>::new();
     let missing = families.iter().flat_map(|family| {
-        rivals::survivors(&Vec::from_iter(
-            family.iter().filter(|one| one.is_wanted(wish) && !one.is_alive).copied(),
-        ))
+        survivors(&Vec::from_iter(family.iter().filter(|one| one.is_wanted(wish) && !one.is_alive).copied()))
     });
     for one in missing {
         let time = times.entry(one.listed.series.cluster).or_default();
@@ -269,7 +294,7 @@ fn left_out(other: &Candidate<'_>, chosen: &Candidate<'_>, cluster: ClusterId) -
 }
 
 /// A policy's group has the members of its last run. A volume that is in several stays with the one that ran last.
-fn instants<'a>(all: &[Candidate<'a>], wish: &Wish, warnings: &mut Vec<String>) -> Instants<'a> {
+pub(crate) fn instants<'a>(all: &[Candidate<'a>], wish: &Wish, warnings: &mut Vec<String>) -> Instants<'a> {
     let backups = all.iter().flat_map(|one| &one.listed.backups);
     let mut runs: Vec<_> = backups.filter_map(|one| Some((&one.about, one.about.group.as_ref()?))).collect();
     runs.sort_by_key(|(about, group)| Reverse((about.created_unix_ms, group.id)));
@@ -302,7 +327,7 @@ fn instants<'a>(all: &[Candidate<'a>], wish: &Wish, warnings: &mut Vec<String>) 
 
 fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, wish: &Wish) -> Result<Step<'a>, Question> {
     let name = &one.volume().name;
-    if one.is_alive {
+    if one.is_alive || one.returned.is_some() {
         return Ok(Step::Leave);
     }
     if let Some(backup) = one.restored() {
@@ -312,6 +337,16 @@ fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, wish: &Wish) -> Result
         return Err(Question::new(Obstacle::Other, format!("another volume is named {name}"))
             .hint("rename or delete it, or restore into it with --in-place"));
     }
+    backup_for(one, instants, wish).map(Step::Restore)
+}
+
+/// The newest sound backup, or that of the group's instant.
+pub(crate) fn backup_for<'a>(
+    one: &Candidate<'a>,
+    instants: &Instants<'a>,
+    wish: &Wish,
+) -> Result<&'a Backup, Question> {
+    let name = &one.volume().name;
     let own = newest(&one.listed.backups).ok_or_else(|| {
         Question::new(Obstacle::Other, format!("all backups of {name} are damaged")).hint(format!(
             "`quoin backup restore {name}@latest --to {name} --allow-incomplete` restores what is left"
@@ -335,7 +370,7 @@ fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, wish: &Wish) -> Result
         )
         .hint("choose with --keep-groups or --ignore-groups"));
     }
-    Ok(Step::Restore(backup))
+    Ok(backup)
 }
 
 /// Says why a newer backup is not used.

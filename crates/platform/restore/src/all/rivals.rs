@@ -31,7 +31,7 @@ pub(super) fn families<'a>(all: &[Candidate<'a>]) -> Vec<Vec<Candidate<'a>>> {
 }
 
 /// Those that are neither continued by another, nor mere copies.
-pub(super) fn survivors<'a>(family: &[Candidate<'a>]) -> Vec<Candidate<'a>> {
+pub(crate) fn survivors<'a>(family: &[Candidate<'a>]) -> Vec<Candidate<'a>> {
     // A clone or a restored copy inherits the claim's record from the claim's own volume, which is older.
     let claim = |one: &Candidate<'_>| ClaimRecord::read(&one.volume().labels).map(|claim| claim.created);
     let mut left = family.to_vec();

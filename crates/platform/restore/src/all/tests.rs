@@ -43,7 +43,7 @@ pub(crate) fn series(id: u64, backups: &[(u64, &[u64])]) -> Listed {
 }
 
 /// Without a time, the operator has not recorded the claim.
-fn claimed(mut listed: Listed, namespace: &str, name: &str, created: Option<u64>) -> Listed {
+pub(crate) fn claimed(mut listed: Listed, namespace: &str, name: &str, created: Option<u64>) -> Listed {
     let record = ClaimRecord {
         namespace: namespace.to_owned(),
         name: name.to_owned(),

@@ -1,0 +1,255 @@
+use super::*;
+use crate::all::restored_from;
+use crate::all::tests::{claimed, series};
+use quoin_api::v1::{Ancestor, Standby};
+use quoin_backup::{NoticeId, Series};
+use quoin_types::ClusterId;
+
+const DAY: u64 = 24 * 3600 * 1000;
+
+fn claim(name: &str) -> Claim {
+    let [namespace, name, repository, site] = ["shop", name, "offsite", "production"].map(str::to_owned);
+    Claim { namespace, name, is_block: true, repository, site }
+}
+
+/// The series of a claim, with the times of its backups and their groups.
+fn backed_up(name: &str, id: u64, backups: &[(u64, &[u64])]) -> Listed {
+    labelled(claimed(series(id, backups), "shop", name, Some(id)), SITE_LABEL, Some("production"))
+}
+
+fn db(id: u64, times: &[u64]) -> Listed {
+    backed_up("db", id, &Vec::from_iter(times.iter().map(|time| (*time, &[][..]))))
+}
+
+fn labelled(mut listed: Listed, key: &str, value: Option<&str>) -> Listed {
+    for labels in listed.backups.iter_mut().map(|backup| &mut backup.about.volume.labels) {
+        labels.remove(key);
+        labels.extend(value.map(|value| (key.to_owned(), value.to_owned())));
+    }
+    listed
+}
+
+/// In a cluster of its own, which has restored the other's last backup.
+fn continuing(mut listed: Listed, former: &Listed) -> Listed {
+    let until_unix_ms = listed.backups[0].about.created_unix_ms;
+    let ancestor = Ancestor { series: former.series.to_string(), volume: "former".into(), until_unix_ms };
+    listed.series.cluster = ClusterId([listed.series.volume.0 as u8; 16]);
+    listed.backups.iter_mut().for_each(|backup| backup.about.volume.settings.extend([ancestor.to_setting()]));
+    listed
+}
+
+fn volume(id: u64) -> Volume {
+    let labels = db(id, &[1]).backups.remove(0).about.volume.labels;
+    Volume { id, name: format!("v{id}"), labels, ..Volume::default() }
+}
+
+fn deleted(id: u64, unix_ms: u64) -> Volume {
+    let (name, state) = (deletion_snapshot_name(unix_ms), SnapshotState::Ready.into());
+    let snapshots =
+        vec![Snapshot { id: unix_ms, name, state, created_unix_ms: unix_ms, ..Snapshot::default() }];
+    Volume { retained: true, snapshots, ..volume(id) }
+}
+
+fn backups_of(claim: &Claim, listed: &[Listed]) -> Backups {
+    match Search::default().note(claim, None, Ok(listed)).unwrap() {
+        Finding::Backups(backups) => backups,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn in_words(chosen: &Chosen<'_>) -> String {
+    let newer = chosen.passed_over.map(|newer| format!(", not {}", newer.about.name)).unwrap_or_default();
+    format!("{}@{}{newer}", chosen.backup.about.volume.name, chosen.backup.about.name)
+}
+
+/// What the claim `db` gets if every listing is the same. `Err` is why it waits.
+fn outcome(listed: &[Listed], volumes: &[Volume]) -> Result<String, String> {
+    let (claim, mut search) = (claim("db"), Search::default());
+    let mut decide = || -> Result<String, Question> {
+        let deleted = deleted_volume(&claim, volumes)?;
+        loop {
+            match search.note(&claim, deleted, Ok(listed))? {
+                Finding::Unsure => {}
+                Finding::Nothing => return Ok("empty".to_owned()),
+                Finding::Deleted(one) => return Ok(format!("snapshot of {}", one.volume.name)),
+                Finding::Backups(backups) => return Ok(in_words(&backups.choose(&claim, &[])?)),
+            }
+        }
+    };
+    decide().map_err(|Question { message, hint, .. }| format!("{message}: {}", hint.unwrap()))
+}
+
+#[track_caller]
+fn assert_waits(listed: &[Listed], volumes: &[Volume], words: &[&str]) {
+    let why = outcome(listed, volumes).unwrap_err();
+    assert!(words.iter().all(|word| why.contains(word)), "{why}");
+}
+
+#[test]
+fn only_two_complete_listings_in_a_row_let_a_claim_start_empty() {
+    let (claim, mut search, with_it) = (claim("db"), Search::default(), [db(1, &[10])]);
+    let mut note = |listing| search.note(&claim, None, listing);
+    assert!(matches!(note(Ok(&[])), Ok(Finding::Unsure)));
+    assert!(note(Err("no key")).is_err_and(|question| question.message.ends_with("no key")));
+    assert!(matches!(note(Ok(&[])), Ok(Finding::Unsure)));
+    assert!(matches!(note(Ok(&with_it)), Ok(Finding::Backups(_))));
+    assert!(matches!(note(Ok(&[])), Ok(Finding::Unsure)));
+    assert!(matches!(note(Ok(&[])), Ok(Finding::Nothing)));
+}
+
+#[test]
+fn no_claim_gets_the_data_of_another_name_namespace_or_site() {
+    let others = [
+        labelled(db(1, &[10]), CLAIM_LABEL, Some("db2")),
+        labelled(db(2, &[10]), NAMESPACE_LABEL, Some("test")),
+        labelled(db(3, &[10]), SITE_LABEL, Some("staging")),
+        series(4, &[(10, &[])]),
+        // All its backups were deleted.
+        series(5, &[]),
+    ];
+    let elsewhere = |key: &str, mut volume: Volume| {
+        volume.labels.insert(key.to_owned(), "other".to_owned());
+        volume
+    };
+    let here = [CLAIM_LABEL, NAMESPACE_LABEL, SITE_LABEL]
+        .map(|key| [volume(6), deleted(7, 20)].map(|one| elsewhere(key, one)));
+    assert_eq!(outcome(&others, here.as_flattened()).unwrap(), "empty");
+    assert_eq!(outcome(&[&others[..], &[db(8, &[5])]].concat(), &[]).unwrap(), "v8@5");
+}
+
+#[test]
+fn the_latest_sound_backup_is_used_even_if_its_head_is_late() {
+    let mut listed = [db(1, &[10, 20, 30])];
+    assert_eq!(outcome(&listed, &[]).unwrap(), "v1@30");
+    listed[0].backups[2].is_damaged = true;
+    assert_eq!(outcome(&listed, &[]).unwrap(), "v1@20, not 30");
+    listed[0].backups.iter_mut().for_each(|backup| backup.is_damaged = true);
+    assert_waits(&listed, &[], &["all backups of v1 are damaged", "backup restore"]);
+
+    let mut late = [db(1, &[10])];
+    late[0].unconfirmed = std::mem::take(&mut late[0].backups);
+    assert_eq!(outcome(&late, &[]).unwrap(), "v1@10");
+}
+
+#[test]
+fn a_claim_waits_for_damage_that_may_hide_its_backups() {
+    let damaged = |listed| Listed { damage: Some("the head is lost".to_owned()), ..listed };
+    for known in [vec![], vec![db(1, &[10])]] {
+        assert_waits(
+            &[known, vec![damaged(series(2, &[]))]].concat(),
+            &[],
+            &["claim is unknown", "backup repair"],
+        );
+    }
+    assert_waits(&[damaged(db(1, &[10]))], &[], &["the head is lost", "backup repair", "--prefix v1"]);
+    assert_eq!(outcome(&[damaged(backed_up("other", 2, &[(10, &[])])), db(1, &[10])], &[]).unwrap(), "v1@10");
+}
+
+#[test]
+fn a_claim_waits_for_a_choice_among_unrelated_series_and_for_one_without_a_site() {
+    let (first, second) = (db(1, &[10]), db(2, &[20]));
+    let ids = [&first, &second].map(|one| one.series.to_string());
+    assert_waits(&[first.clone(), second.clone()], &[], &["2 unrelated", "--choose", &ids[0], &ids[1]]);
+    let unsited = labelled(first, SITE_LABEL, None);
+    assert_waits(std::slice::from_ref(&unsited), &[], &["site production", &format!("--choose {}", ids[0])]);
+    assert_waits(&[unsited.clone(), second.clone()], &[], &["2 unrelated"]);
+    assert_eq!(outcome(&[continuing(second, &unsited), unsited], &[]).unwrap(), "v2@20");
+}
+
+#[test]
+fn each_generation_continues_the_last_that_was_backed_up_unless_that_went_on() {
+    let first = db(1, &[10]);
+    // The second was lost before its first backup.
+    let third = continuing(db(3, &[30]), &first);
+    let fourth = continuing(db(4, &[40]), &third);
+    assert_eq!(outcome(&[first.clone(), third.clone()], &[]).unwrap(), "v3@30");
+    assert_eq!(outcome(&[fourth.clone(), first, third.clone()], &[]).unwrap(), "v4@40");
+    assert_waits(&[db(1, &[10, 35]), third, fourth], &[], &["2 unrelated"]);
+}
+
+#[test]
+fn a_claim_waits_if_another_site_may_have_taken_over() {
+    let mut promoted = db(1, &[10]);
+    promoted.notices.push((NoticeId { backup: promoted.backups[0].id, random: [0; 16] }, None));
+    assert_waits(&[promoted], &[], &["was promoted", "anyway"]);
+    let mut demoted = db(1, &[10]);
+    demoted.backups[0].about.is_final = true;
+    assert_waits(&[demoted], &[], &["was demoted", "anyway"]);
+}
+
+#[test]
+fn a_claim_waits_for_its_former_volume_mode() {
+    assert_waits(&[labelled(db(1, &[10]), VOLUME_MODE, Some("Filesystem"))], &[], &["volumeMode Filesystem"]);
+    let as_filesystem = Claim { is_block: false, ..claim("db") };
+    assert!(
+        deleted_volume(&as_filesystem, &[deleted(1, 10)]).unwrap_err().message.contains("volumeMode Block")
+    );
+}
+
+#[test]
+fn what_is_still_here_is_newer_than_any_backup() {
+    let listed = [db(1, &[10])];
+    assert_waits(&listed, &[volume(1)], &["still exists", "quoin csi manifest v1"]);
+    assert_waits(&listed, &[deleted(1, 20), volume(2)], &["quoin csi manifest v2"]);
+    let standby = Volume { id: 2, standby: Some(Standby::default()), ..volume(1) };
+    assert_waits(&listed, &[deleted(1, 20), standby], &["quoin standby promote v1"]);
+
+    let copy = Volume { id: 2, ..volume(1) };
+    assert_eq!(outcome(&listed, &[deleted(1, 20), copy]).unwrap(), "snapshot of v1");
+    assert_eq!(outcome(&listed, &[deleted(1, 30), deleted(2, 20)]).unwrap(), "snapshot of v1");
+    let mut drill = volume(3);
+    drill.labels.insert(rules::TEMPORARY_LABEL.to_owned(), "true".to_owned());
+    let mut only_retained = deleted(2, 20);
+    only_retained.snapshots[0].name = "deleted-by-hand".to_owned();
+    assert_eq!(outcome(&listed, &[only_retained, drill]).unwrap(), "v1@10");
+}
+
+#[test]
+fn a_snapshot_that_was_kept_for_long_gives_way_to_a_newer_backup() {
+    let volumes = [deleted(1, 20)];
+    let kept = deleted_volume(&claim("db"), &volumes).unwrap().unwrap();
+    assert_eq!([20, 19 + DAY, 20 + DAY].map(|now| kept.is_fresh(now)), [true, true, false]);
+    assert_eq!(outcome(&[], &volumes).unwrap(), "snapshot of v1");
+    assert_eq!(outcome(&[db(2, &[30])], &volumes).unwrap(), "v2@30");
+}
+
+#[test]
+fn the_first_member_of_a_group_fixes_an_instant_that_is_whole_for_all() {
+    const BOTH: &[u64] = &[1, 2];
+    let runs = |times: &[u64]| {
+        let backups = Vec::from_iter(times.iter().map(|time| (*time, BOTH)));
+        [backed_up("db", 1, &backups), backed_up("log", 2, &backups)]
+    };
+    let (first, second, listed) = (claim("db"), claim("log"), runs(&[10, 20]));
+    let mut backups = backups_of(&first, &listed);
+    let chosen = backups.choose(&first, &[]).unwrap();
+    let others: Vec<(Series, _)> =
+        chosen.others.iter().map(|(series, backup)| (*series, backup.id)).collect();
+    assert_eq!(others, [(listed[1].series, listed[1].backups[1].id)]);
+    assert!(backups.pass_over(others[0].0, others[0].1));
+    let chosen = backups.choose(&first, &[]).unwrap();
+    assert_eq!(in_words(&chosen), "v1@10, not 20");
+
+    let mut labels = first.labels();
+    labels.extend([restored_from(chosen.series, chosen.backup)]);
+    let returned = [Volume { name: "new".to_owned(), labels, ..Volume::default() }];
+    let later = backups_of(&second, &runs(&[10, 20, 30]));
+    let chosen = later.choose(&second, &returned).unwrap();
+    assert_eq!((in_words(&chosen).as_str(), chosen.others.len()), ("v2@10, not 30", 0));
+    let pruned = backups_of(&second, &runs(&[20, 30]));
+    assert_eq!(pruned.choose(&second, &returned).unwrap_err().obstacle, Obstacle::Group);
+}
+
+#[test]
+fn an_origin_fits_into_a_label_and_comes_back() {
+    let long = || "a".repeat(rules::MEMBER_NAME_BYTES_MAX);
+    let backup =
+        |passed_over| Origin::Backup { repository: long(), name: long(), unix_ms: u64::MAX, passed_over };
+    let deleted = Origin::Deleted { handle: "01.2.3".to_owned(), unix_ms: DAY };
+    assert!(deleted.in_words(4 * DAY).ends_with("deleted 3 days ago"));
+    for origin in [Origin::Nothing { repository: long() }, deleted, backup(long()), backup(String::new())] {
+        let labels = [origin.to_label()].into();
+        rules::check_labels(&labels).unwrap();
+        assert_eq!(Origin::read(&labels), Some(origin));
+    }
+}
