@@ -72,12 +72,19 @@ pub struct Controller {
 impl Controller {
     /// Starts it with further `options`.
     pub fn start(cluster: &impl Cluster, options: &[&str]) -> Self {
+        Self::start_through(cluster, &cluster.managers(), options)
+    }
+
+    /// The same, but it reaches the managers at this address.
+    pub fn start_through(cluster: &impl Cluster, managers: &str, options: &[&str]) -> Self {
         let uri = format!("unix://{}", cluster.beside("csi.sock").display());
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let admin = free_address();
         let mut command =
             quoin(&["csi", "controller", "--endpoint", &uri, "--admin-listen", &admin.to_string()]);
-        command.args(cluster.member_flags("controller", &name)).args(options);
+        let mut flags = cluster.member_flags("controller", &name);
+        flags.retain(|flag| !flag.starts_with("--managers="));
+        command.args(["--managers", managers]).args(flags).args(options);
         let mut process = Background::start_with_stderr(&mut command, Stdio::inherit());
         until("the controller to join", CALL_MAX, || {
             assert!(process.is_running(), "the controller has ended");

@@ -38,6 +38,7 @@ pub mod roles;
 pub mod s3;
 pub mod s3_proxy;
 pub mod sockets;
+pub mod tripwire;
 
 pub use browser::Browser;
 pub use clock::until;

@@ -15,13 +15,13 @@ use serde_json::{Value, json};
 use std::fs;
 use tonic::{Code, Result};
 
-const SIZE: i64 = 4 << 20;
+pub(super) const SIZE: i64 = 4 << 20;
 
 fn controller(dev: &Dev) -> Controller {
     Controller::start(dev, &[])
 }
 
-fn claim_request(name: &str, claim: &str, parameters: &[(&str, &str)]) -> CreateVolumeRequest {
+pub(super) fn claim_request(name: &str, claim: &str, parameters: &[(&str, &str)]) -> CreateVolumeRequest {
     let (namespace, claim) = claim.split_once('/').unwrap();
     let metadata = [("csi.storage.k8s.io/pvc/namespace", namespace), ("csi.storage.k8s.io/pvc/name", claim)];
     CreateVolumeRequest {
@@ -33,11 +33,11 @@ fn claim_request(name: &str, claim: &str, parameters: &[(&str, &str)]) -> Create
     }
 }
 
-fn provision(plugin: &Controller, request: CreateVolumeRequest) -> Result<Volume> {
+pub(super) fn provision(plugin: &Controller, request: CreateVolumeRequest) -> Result<Volume> {
     call(plugin.client().create_volume(request)).map(|answer| answer.volume.unwrap())
 }
 
-fn publish(dev: &Dev, plugin: &Controller, id: &str, name: &str) -> Nbd {
+pub(super) fn publish(dev: &Dev, plugin: &Controller, id: &str, name: &str) -> Nbd {
     plugin.publish(id, "gateway-1", &block()).unwrap();
     open(dev, name)
 }
@@ -60,7 +60,7 @@ fn until_ready(plugin: &Controller, id: &str, name: &str) -> Snapshot {
     })
 }
 
-fn until_idle(dev: &Dev) {
+pub(super) fn until_idle(dev: &Dev) {
     until("all jobs to end", PATIENCE, || {
         let jobs = run(dev, "backup jobs");
         if jobs["jobs"] == json!([]) { Ok(()) } else { Err(jobs.to_string()) }

@@ -12,6 +12,7 @@ mod mishaps;
 mod mover;
 pub(crate) mod policies;
 mod restore;
+mod returning;
 mod s3;
 mod standby;
 

@@ -15,7 +15,7 @@ pub mod node;
 mod server;
 
 pub use handle::{SnapshotHandle, VolumeHandle};
-pub use quoin_restore::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL};
+pub use quoin_restore::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL, returning};
 
 use access::Access;
 use backup_handle::BackupHandle;

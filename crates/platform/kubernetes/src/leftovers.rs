@@ -1,5 +1,6 @@
 //! Finds the snapshots that rollbacks and standbys have left on the volumes of deleted claims. Kubernetes did not make
 //! them, so it never deletes them, and they keep a claim's data. They are reported, or deleted if a setting asks for that.
+//! The snapshot from which a deleted claim can return is always deleted in the end.
 //!
 //! One that is imported as a VolumeSnapshot does not count. Only the API server knows that, so the managers cannot do
 //! this. Before a deletion there is some time in which it can still be imported. A new operator starts counting again.
@@ -11,6 +12,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::ListParams;
 use quoin_api::v1::{Snapshot, Volume};
 use quoin_cluster::is_leftover;
+use quoin_csi::returning::{RETURNS_LABEL, is_deletion_snapshot};
 use quoin_csi::{DELETED_LABEL, DRIVER, SnapshotHandle, VolumeHandle};
 use quoin_types::SnapshotId;
 use std::collections::BTreeMap;
@@ -68,12 +70,14 @@ async fn look(operator: &Operator<'_>, known: &mut Leftovers) -> Result<()> {
     }
     spare_imported(operator, &mut found).await?;
     *known = found;
-    operator.metrics.leftovers.set(known.len() as i64);
-    if !operator.duties.delete_leftovers {
-        report(operator, known).await;
-        return Ok(());
+    let unplanned = Vec::from_iter(known.values().filter(|one| is_leftover(&one.name)));
+    operator.metrics.leftovers.set(unplanned.len() as i64);
+    let deletes_all = operator.duties.delete_leftovers;
+    if !deletes_all {
+        report(operator, &unplanned).await;
     }
-    for Leftover { volume, name, .. } in known.values().filter(|one| one.pauses >= PAUSES) {
+    let is_due = |one: &&Leftover| one.pauses >= PAUSES && (deletes_all || is_deletion_snapshot(&one.name));
+    for Leftover { volume, name, .. } in known.values().filter(is_due) {
         operator.storage.delete_snapshot(volume, name).await?;
         tracing::info!("deleted snapshot {volume}@{name}: its claim is gone, and nobody has imported it");
     }
@@ -81,8 +85,8 @@ async fn look(operator: &Operator<'_>, known: &mut Leftovers) -> Result<()> {
 }
 
 /// Their claims and perhaps their namespaces are gone, so the event is about the driver.
-async fn report(operator: &Operator<'_>, all: &Leftovers) {
-    for new in all.values().filter(|one| one.pauses == 0) {
+async fn report(operator: &Operator<'_>, all: &[&Leftover]) {
+    for new in all.iter().filter(|one| one.pauses == 0) {
         tracing::warn!(
             "a deleted claim has left a snapshot, which keeps its data; {} deletes it",
             new.command()
@@ -97,14 +101,14 @@ async fn report(operator: &Operator<'_>, all: &Leftovers) {
 }
 
 /// It has only whole commands, because one that was cut short could name another snapshot.
-fn summary(all: &Leftovers) -> String {
+fn summary(all: &[&Leftover]) -> String {
     const MORE: &str = "; the operator's log has the others";
     let count = if all.len() == 1 { "1 snapshot".to_owned() } else { format!("{} snapshots", all.len()) };
     let mut text = format!(
         "Deleted claims have left {count} from rollbacks or standbys. To free the space, set the chart's \
          snapshots.deleteLeftovers, or run"
     );
-    for command in all.values().map(Leftover::command) {
+    for command in all.iter().map(|one| one.command()) {
         if text.len() + " ".len() + command.len() + MORE.len() > EVENT_CHARS_MAX {
             return text + MORE;
         }
@@ -116,8 +120,9 @@ fn summary(all: &Leftovers) -> String {
 /// Without the label, it may have been a person who deleted the volume and chose to keep its snapshots. The recorded
 /// reclaim policy cannot tell, because it may have been changed since.
 fn may_go(volume: &Volume, snapshot: &Snapshot) -> bool {
+    let is_for_return = is_deletion_snapshot(&snapshot.name) && volume.labels.contains_key(RETURNS_LABEL);
     volume.retained
-        && is_leftover(&snapshot.name)
+        && (is_leftover(&snapshot.name) || is_for_return)
         && snapshot.holds.is_empty()
         && volume.labels.get(DELETED_LABEL) == Some(&VolumeHandle::from(volume.reference()).to_string())
 }

@@ -1,7 +1,7 @@
 //! Free capacity. The scheduler, new volumes and growth all get the same limit from the managers.
 
 use super::parameters::Parameters;
-use super::{ask, lists};
+use super::{ask, lists, returning};
 use crate::Access;
 use crate::v1::*;
 use quoin_api::v1 as api;
@@ -66,10 +66,12 @@ pub(super) async fn obstacle(
         return Ok((is_new && full)
             .then(|| "too few storage nodes have free space: add disks, or delete data".to_owned()));
     }
-    Ok((bytes > most).then(|| match most {
+    let why = match most {
+        _ if bytes <= most => return Ok(None),
         0 => limit,
         _ => format!("{} does not fit, only {}: {limit}", quantity(bytes), quantity(most)),
-    }))
+    };
+    Ok(Some(why + &returning::kept_volumes(managers).await?))
 }
 
 /// A size as it is written in a claim, rounded down.

@@ -1,6 +1,6 @@
 //! The CSI controller plugin: translates the calls of Kubernetes' sidecars into requests to the cluster managers.
 //!
-//! It keeps no state, so it may restart at any time, and several may run at once.
+//! It keeps no state that it could not do without, so it may restart at any time, and several may run at once.
 //!
 //! Unfinished work returns only `UNAVAILABLE` or `ABORTED`, which all sidecars read as "may still be in progress". A
 //! refusal needs the code that its own sidecar treats as final, or users cannot withdraw their request:
@@ -20,11 +20,13 @@ mod health;
 mod lists;
 mod metadata;
 mod names;
+mod order;
 mod parameters;
 mod pool;
 mod publications;
 mod read_only;
 mod repository;
+mod returning;
 mod service;
 mod snapshots;
 mod source;
@@ -32,6 +34,7 @@ mod volumes;
 
 pub use capacity::claim_obstacle;
 pub use health::health;
+pub use returning::site_of_class;
 
 use crate::Calls;
 use crate::server::{self, Admin};
@@ -75,6 +78,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
         managers: managers.clone(),
         calls: Calls::new(&mut registry),
         volumes_per_node: config.volumes_per_node,
+        returns: Arc::default(),
     };
     let client = managers.clone();
     let must_join = config.membership.join.is_some();

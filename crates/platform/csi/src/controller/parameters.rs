@@ -2,8 +2,8 @@
 
 use super::pool;
 use crate::v1::CapacityRange;
-use quoin_api::pools;
 use quoin_api::v1::{Placement, Volume};
+use quoin_api::{pools, zones};
 use quoin_attach::Readahead;
 use quoin_cluster::commands::changed_limits;
 use quoin_cluster::{Labels, Refusal, rules};
@@ -23,6 +23,7 @@ const ALL: &[&str] = &[
     "minReplicas",
     "pool",
     "on",
+    "zones",
     "local",
     "clone",
     "encrypt",
@@ -30,6 +31,8 @@ const ALL: &[&str] = &[
     "bandwidth",
     "burst",
     "readahead",
+    "restoreFrom",
+    "site",
 ];
 const MUTABLE: &[&str] = &["replicas", "minReplicas", "durability", "iops", "bandwidth", "burst", "pool"];
 
@@ -66,10 +69,11 @@ impl Parameters {
         check_keys(fixed, ALL, "a StorageClass")?;
         check_keys(mutable, MUTABLE, "a VolumeAttributesClass")?;
         let given = |key| mutable.get_key_value(key).or_else(|| fixed.get_key_value(key));
-        let placement = Placement {
+        let mut placement = Placement {
             on: given("on").map(|(_, text)| labels(text)).transpose()?.unwrap_or_default(),
             local: parse(given("local"), "true or false")?.unwrap_or(false),
         };
+        placement.on.extend(given("zones").map(|(_, text)| zone_list(text)).transpose()?);
         let pool = given("pool").map(|(_, text)| pool_name(text)).transpose()?;
         let read = Self {
             replicas: parse(given("replicas"), "a number")?,
@@ -135,6 +139,11 @@ fn pool_name(text: &str) -> Result<String> {
     let refused = |why| Status::invalid_argument(format!("the parameter `pool` cannot be {text:?}: {why}"));
     pools::check_name(text.trim()).map_err(refused)?;
     Ok(text.trim().to_owned())
+}
+
+fn zone_list(text: &str) -> Result<(String, String)> {
+    let refused = |why| Status::invalid_argument(format!("the parameter `zones` cannot be {text:?}: {why}"));
+    Ok((zones::KEY.to_owned(), zones::parse(text).map_err(refused)?))
 }
 
 /// Refuses unknown keys, except those that the sidecars add.
@@ -235,6 +244,8 @@ mod tests {
             (("readahead", "128"), "4KiB"),
             (("pool", "Hard disks"), "`pool`"),
             (("on", "quoin.io/pool=hdd"), "use the parameter `pool`"),
+            (("zones", ""), "`zones`"),
+            (("zones", "a b"), "like a,b"),
             (("on", "ssd"), "ssd=true"),
             (("on", "a=1,a=2"), "once"),
             (("on", "a=b c"), "label"),

@@ -59,25 +59,24 @@ impl Repository {
     }
 
     pub(super) async fn look_up(&self, handle: &BackupHandle) -> Result<Entry> {
-        let failed = |why: &str| {
+        let mut listed = self.list(handle.volume.to_string(), LISTED_WITHIN).await.map_err(|why| {
             Status::failed_precondition(format!(
                 "cannot list the backups in repository {}: {why}",
                 self.name()
             ))
-        };
-        let request = api::ListBackupsRequest {
-            repository_id: self.found.id.clone(),
-            series: handle.volume.to_string(),
-            volume: String::new(),
-        };
+        })?;
+        Ok(listed.pop().map_or(Entry { backup: None, is_certain: true }, |one| Entry::of(one, &handle.name)))
+    }
+
+    /// One series, or all if that is empty. `Err` says why not.
+    pub(super) async fn list(&self, series: String, within: Duration) -> Result<Vec<Listed>, String> {
+        let request =
+            api::ListBackupsRequest { repository_id: self.found.id.clone(), series, volume: String::new() };
         let reply = quoin_rpc::list_backups(self.managers.security(), &self.found.addresses, request);
-        let reply = tokio::time::timeout(LISTED_WITHIN, reply);
-        let reply = reply.await.map_err(|_| failed("it does not answer"))?;
-        let Some(series) = reply.map_err(|status| failed(status.message()))?.series.pop() else {
-            return Ok(Entry { backup: None, is_certain: true });
-        };
-        let listed = Listed::from_message(series).ok_or_else(|| failed("the mover has a newer version"))?;
-        Ok(Entry::of(listed, &handle.name))
+        let reply = tokio::time::timeout(within, reply).await.map_err(|_| "it does not answer")?;
+        let all = reply.map_err(|status| status.message().to_owned())?.series;
+        let listed = all.into_iter().map(Listed::from_message).collect::<Option<_>>();
+        listed.ok_or_else(|| "the mover has a newer version".to_owned())
     }
 }
 

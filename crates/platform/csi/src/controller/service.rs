@@ -1,11 +1,13 @@
 //! The gRPC service. Calls with the same key run one at a time. Growing and modifying have keys of their own, because
 //! they can take long, and a failover must not wait for them.
 
+use super::returning::Returns;
 use super::{capacity, health, lists, publications, snapshots, volumes};
 use crate::Calls;
 use crate::v1::controller_service_capability::{self as capability, rpc::Type};
 use crate::v1::*;
 use quoin_rpc::Managers;
+use std::sync::Arc;
 use tonic::{Request, Response, Result};
 
 const CAPABILITIES: &[Type] = &[
@@ -31,6 +33,7 @@ pub(super) struct Service {
     pub(super) managers: Managers,
     pub(super) calls: Calls,
     pub(super) volumes_per_node: u32,
+    pub(super) returns: Arc<Returns>,
 }
 
 #[tonic::async_trait]
@@ -40,8 +43,8 @@ impl controller_server::Controller for Service {
         request: Request<CreateVolumeRequest>,
     ) -> Result<Response<CreateVolumeResponse>> {
         let request = request.into_inner();
-        let (key, work) =
-            (format!("volume {}", request.name), volumes::create(self.managers.clone(), request));
+        let key = format!("volume {}", request.name);
+        let work = volumes::create(self.managers.clone(), self.returns.clone(), request);
         self.calls.change("CreateVolume", key, work).await
     }
 

@@ -20,7 +20,7 @@ pub(super) enum Source {
 
 /// A source as the managers name it.
 pub(super) enum Origin {
-    Clone(api::SnapshotRef),
+    Clone { from: api::SnapshotRef, flatten: bool },
     Restore(api::BackupRef),
 }
 
@@ -47,17 +47,17 @@ impl Source {
         own.or_else(|| BackupHandle::parse(id).map(Self::Backup))
     }
 
-    pub(super) fn add_to(&self, labels: &mut Labels) {
+    pub(super) fn label(&self) -> Labels {
         let id = match self {
             Self::Snapshot(handle) => handle.to_string(),
             Self::Claim(claim) => claim.to_string(),
             Self::Backup(handle) => handle.to_string(),
         };
-        labels.insert(LABEL.to_owned(), id);
+        [(LABEL.to_owned(), id)].into()
     }
 
     /// What the managers are to clone or restore, and its size. `NOT_FOUND` if it is deleted.
-    pub(super) async fn find(&self, managers: &Managers) -> Result<(Origin, u64)> {
+    pub(super) async fn find(&self, managers: &Managers, flatten: bool) -> Result<(Origin, u64)> {
         let of_volume =
             |handle: VolumeHandle| api::SnapshotRef { volume: Some(handle.into()), ..Default::default() };
         let (snapshot, size_bytes) = match self {
@@ -73,7 +73,7 @@ impl Source {
                 (hold.snapshot.into(), hold.get(managers).await?.size_bytes)
             }
         };
-        Ok((Origin::Clone(snapshot), size_bytes))
+        Ok((Origin::Clone { from: snapshot, flatten }, size_bytes))
     }
 }
 

@@ -1,14 +1,17 @@
 //! Creates, grows, modifies and deletes volumes.
 
+use super::order::Order;
 use super::parameters::{Parameters, sizes, valid};
-use super::source::{Origin, Source};
+use super::returning::{self, Returns};
+use super::source::Source;
 use super::{ask, capacity, if_found, lists, names, pool, read_only, refused_with};
 use crate::v1::*;
 use crate::{Access, Claim, DELETED_LABEL, Deadline, HoldHandle, READAHEAD_LABEL, VolumeHandle, required};
 use quoin_api::v1 as api;
-use quoin_cluster::rules;
+use quoin_cluster::{Labels, rules};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::IoLimits;
+use std::sync::Arc;
 use tonic::{Code, Result, Status};
 
 /// The size of a volume whose request gives none.
@@ -17,7 +20,11 @@ const SIZE_DEFAULT: u64 = 1 << 30;
 const EXT4_BYTES_MIN: u64 = 8 << 20;
 const XFS_BYTES_MIN: u64 = 300 << 20;
 
-pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
+pub(super) async fn create(
+    managers: Managers,
+    returns: Arc<Returns>,
+    request: CreateVolumeRequest,
+) -> Result<CreateVolumeResponse> {
     let parameters = Parameters::read(&request.parameters, &request.mutable_parameters)?;
     let source = Source::of_request(request.volume_content_source.as_ref())?;
     if let (Some(Source::Snapshot(snapshot)), true) =
@@ -33,7 +40,10 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
             "a backup cannot be read as ReadOnlyMany: restore it as ReadWriteOnce, and take a snapshot of that claim",
         ));
     }
-    let wanted = wanted(&request, &parameters)?;
+    let mut wanted = wanted(&request, &parameters)?;
+    let is_block = accesses(&request.volume_capabilities)?.iter().all(|access| access.mount.is_none());
+    let claim = returning::claim(&request.parameters, is_block)?;
+    wanted.labels.extend(claim.iter().flat_map(|claim| claim.labels()));
     if wanted.limits.is_some() {
         // Older managers would create the volume without its limits.
         limit(&managers, None, &parameters).await?;
@@ -50,8 +60,16 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
             .await
             .map_err(needs_upgrade("claims cannot be ReadWriteMany"))?;
     }
-    let mut volume = find_or_create(&managers, &request, wanted, source.as_ref(), parameters.flatten).await?;
-    let has_size = sizes(request.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
+    let order = Order { managers: &managers, wanted, range: request.capacity_range.unwrap_or_default() };
+    let create = async {
+        match (&source, &claim) {
+            (Some(source), _) => order.copy_of(source, parameters.flatten).await,
+            (None, Some(claim)) => returns.create(claim, &order).await,
+            (None, None) => order.create(Labels::new(), None).await,
+        }
+    };
+    let mut volume = find_or(&managers, order.wanted.name.clone(), create).await?;
+    let has_size = sizes(order.range)?.contains(&volume.size_bytes);
     if !has_size || !parameters.match_with_defaults(&volume) || !volume.guarded || volume.shared != shared {
         return Err(Status::already_exists(format!(
             "volume `{}` already exists, with a different size or different settings",
@@ -69,6 +87,7 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
         deadline.pause("storage nodes have not created all copies yet").await?;
         volume = VolumeHandle::from(volume.reference()).get(&managers).await?;
     }
+    returning::release_snapshot(&managers, &volume).await?;
     Ok(CreateVolumeResponse { volume: Some(lists::describe(&volume)) })
 }
 
@@ -136,82 +155,19 @@ fn check_sharing(accesses: &[Access], is_shared: bool) -> Result<()> {
     conflict.map_or(Ok(()), |why| Err(Status::invalid_argument(why)))
 }
 
-/// The size of a clone: that of its source, unless more is asked for.
-fn clone_size(range: CapacityRange, wanted_bytes: u64, source_bytes: u64) -> Result<u64> {
-    if source_bytes > *sizes(range)?.end() {
-        return Err(Status::out_of_range(format!(
-            "the volume cannot be smaller than its source, which has {source_bytes} bytes"
-        )));
-    }
-    Ok(if range.required_bytes == 0 { source_bytes } else { source_bytes.max(wanted_bytes) })
-}
-
 /// Looks the volume up first, so that a retry finds it even if the cluster is full or the source is deleted by now.
-async fn find_or_create(
+async fn find_or(
     managers: &Managers,
-    request: &CreateVolumeRequest,
-    mut wanted: api::CreateVolumeRequest,
-    source: Option<&Source>,
-    flatten: bool,
+    name: String,
+    create: impl Future<Output = Result<api::Volume>>,
 ) -> Result<api::Volume> {
-    let named = api::GetVolumeRequest { name: wanted.name.clone(), volume: None };
+    let named = api::GetVolumeRequest { name, volume: None };
     if let Some(volume) = if_found(ask!(managers, get_volume, named.clone()).await)? {
         return Ok(volume);
     }
-    let mut from = None;
-    if let Some(source) = source {
-        let (found, source_bytes) = source.find(managers).await?;
-        wanted.size_bytes =
-            clone_size(request.capacity_range.unwrap_or_default(), wanted.size_bytes, source_bytes)?;
-        source.add_to(&mut wanted.labels);
-        from = Some(found);
-    }
-    let query = api::GetCapacityRequest {
-        min_replicas: wanted.min_replicas,
-        replicas: wanted.replicas,
-        placement: wanted.placement.clone(),
-        name: wanted.name.clone(),
-        volume: None,
-    };
-    if let Some(why) = capacity::obstacle(managers, query, wanted.size_bytes).await? {
-        return Err(Status::resource_exhausted(why));
-    }
-    let created = match from {
-        Some(Origin::Restore(backup)) => {
-            // The backup's settings and labels are those of another claim.
-            let request = api::RestoreVolumeRequest {
-                volume: Some(wanted),
-                backup: Some(backup),
-                data_only: true,
-                ..Default::default()
-            };
-            ask!(managers, restore_volume, request).await
-        }
-        Some(Origin::Clone(from)) => {
-            // A class names its key for all its claims, and their clones must stay thin.
-            let request = api::CloneVolumeRequest {
-                volume: Some(wanted),
-                from: Some(from),
-                flatten,
-                may_share_data_key: true,
-            };
-            ask!(managers, clone_volume, request).await
-        }
-        None => ask!(managers, create_volume, wanted).await,
-    };
-    match created {
+    match create.await {
         Err(status) if status.code() == Code::AlreadyExists => ask!(managers, get_volume, named).await,
-        Err(status) if Refusal::from(&status).code == "pin_pending" => Err(Status::aborted(status.message())),
-        // The provisioner would try other nodes, which is of no use here.
-        Err(status)
-            if matches!(
-                Refusal::from(&status).code.as_str(),
-                "pin_failed" | "pin_refused" | "backup_incomplete"
-            ) =>
-        {
-            Err(status)
-        }
-        created => created.map_err(refused_with(Code::ResourceExhausted)),
+        created => created,
     }
 }
 
@@ -226,6 +182,7 @@ pub(super) async fn delete(managers: Managers, request: DeleteVolumeRequest) -> 
 
 /// Snapshots outlive their volume. Older managers cannot retain one, so that is only asked for when it is needed.
 async fn delete_unused(managers: &Managers, handle: VolumeHandle) -> Result<api::DeleteVolumeReply> {
+    returning::take_last_snapshot(managers, handle).await?;
     let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
     match ask!(managers, delete_volume, unused.clone()).await {
         Err(status) if Refusal::from(&status).code == "has_snapshots" => {

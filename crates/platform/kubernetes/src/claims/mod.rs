@@ -34,8 +34,8 @@ const PAGE_CLAIMS: u32 = 200;
 struct Known {
     /// `None` if it belongs to another driver.
     volume: Option<VolumeHandle>,
-    /// Its VolumeAttributesClass when it was last recorded, and that time.
-    recorded: Option<(String, Moment)>,
+    /// What was last recorded, and when.
+    recorded: Option<(record::Terms, Moment)>,
     /// The policies that were last copied to the volume, and when.
     copied: Option<(wishes::Policies, Moment)>,
     /// Its size, and since when it has been seen with that and without a resize in progress.
@@ -157,7 +157,7 @@ impl Rounds {
         }
         for claim in claims.iter_mut() {
             // This comes first, because a policy may make a backup at once.
-            if let Err(error) = record::apply(operator, claim).await {
+            if let Err(error) = record::apply(operator, claim, &self.classes).await {
                 claim.report(operator, record::FAILED, "record the claim for its backups", error).await?;
             }
             if let Err(error) = policies::apply(operator, claim, &mut self.policies).await {

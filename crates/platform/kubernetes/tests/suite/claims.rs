@@ -2,6 +2,7 @@
 
 use crate::support::{World, handle};
 use quoin_cluster::policy::Policy;
+use quoin_csi::returning::{Origin, RETURNS_LABEL, SITE_LABEL};
 use quoin_csi::v1::volume_health::VolumeHealthEntry;
 use quoin_csi::v1::{VolumeHealth, VolumeHealthErrorType};
 use quoin_csi::{ClaimRecord, DRIVER};
@@ -121,6 +122,45 @@ async fn a_claim_is_recorded_in_the_labels_of_its_volume_and_so_are_its_changes(
     assert_eq!(recorded(11), ClaimRecord { attributes_class: "fast".into(), ..expected });
     assert!(recorded(12).mount_options.is_empty());
     assert!(world.event("c12", "ClaimNotRecorded").unwrap().contains("mount options"));
+}
+
+#[tokio::test]
+async fn claims_get_the_site_of_their_cluster_and_hear_where_their_data_has_come_from() {
+    let world = world().await;
+    [11, 12, 13].into_iter().for_each(|volume| claim(&world, volume, &json!({})));
+    world.apply(&key(12), json!({ "spec": { "storageClassName": "returning" } }));
+    let (unix_ms, passed_over) = (quoin_os::clock::unix_ms() - 7 * 3_600_000, String::new());
+    let origin = Origin::Backup { repository: "offsite".into(), name: "monday".into(), unix_ms, passed_over };
+    // This one was restored by hand from the backup of another site.
+    let foreign = ClaimRecord {
+        namespace: "app".into(),
+        name: "c13".into(),
+        created: 5,
+        access_modes: vec!["ReadWriteOnce".into()],
+        volume_mode: "Block".into(),
+        reclaim_policy: "Delete".into(),
+        ..Default::default()
+    };
+    let mut inherited = foreign.changes(&Default::default()).0;
+    inherited.extend([(SITE_LABEL.into(), "staging".into()), (RETURNS_LABEL.into(), "true".into())]);
+    world.managers.labels.borrow_mut().extend([(12, [origin.to_label()].into()), (13, inherited)]);
+    let all = |key: &str| {
+        let labels = world.managers.labels.borrow();
+        [11, 12, 13].map(|volume| labels[&volume].get(key).cloned().unwrap_or_default())
+    };
+    let script = async {
+        rounds(&world, &[]).await;
+        assert_eq!([all(SITE_LABEL), all(RETURNS_LABEL), all(Origin::LABEL)], [[""; 3]; 3]);
+        let parameters = json!({ "restoreFrom": "offsite", "site": "production" });
+        world.apply("storageclasses/returning", json!({ "provisioner": DRIVER, "parameters": parameters }));
+        rounds(&world, &[]).await;
+        world.api.lock().remove("storageclasses/returning");
+        rounds(&world, &[]).await;
+    };
+    world.operating(script).await;
+    assert_eq!([all(SITE_LABEL), all(RETURNS_LABEL)], [["production"; 3], ["", "true", ""]]);
+    let event = world.event("c12", "Restored").unwrap();
+    assert!(event.contains("from backup monday in offsite, which is 7 hours old"), "{event}");
 }
 
 #[tokio::test]

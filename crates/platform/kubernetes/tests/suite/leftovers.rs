@@ -3,6 +3,7 @@
 use crate::support::{World, handle};
 use quoin_api::v1::{Snapshot, Volume};
 use quoin_cluster::Labels;
+use quoin_csi::returning::RETURNS_LABEL;
 use quoin_csi::{ClaimRecord, DELETED_LABEL, DRIVER};
 use serde_json::json;
 use std::time::Duration;
@@ -131,4 +132,22 @@ async fn a_leftover_stays_while_imports_cannot_be_listed_but_not_where_there_can
         assert_eq!(deleted_after(&world, 2 * LOOKS_IN_A_DAY).await.len(), 1);
     };
     world.operating(script).await;
+}
+
+#[tokio::test]
+async fn the_snapshot_from_which_a_claim_can_return_goes_after_a_day_without_being_asked_or_reported() {
+    const LAST: &str = "deleted-20270105-020000";
+    let [mut returning, mut imported, of_other_class] = [1, 2, 3].map(|id| retained(id, LAST, "Delete"));
+    for volume in [&mut returning, &mut imported] {
+        volume.labels.insert(RETURNS_LABEL.to_owned(), "true".to_owned());
+    }
+    let world = world(vec![returning, imported, of_other_class]).await;
+    import(&world, "wanted", 2);
+    let script = async {
+        assert!(deleted_after(&world, LOOKS_IN_A_DAY / 2).await.is_empty());
+        assert_eq!(deleted_after(&world, LOOKS_IN_A_DAY).await, [format!("pvc~1@{LAST}")]);
+        assert_eq!(world.metric("quoin_leftover_snapshots"), 0);
+    };
+    world.operating(script).await;
+    assert_eq!(world.event(DRIVER, "LeftoverSnapshots"), None);
 }
