@@ -21,6 +21,7 @@ mod csi_controller;
 mod csi_node;
 mod csi_pools;
 mod csi_sources;
+mod csi_zones;
 mod dev_cluster;
 mod direct_io;
 mod drain;

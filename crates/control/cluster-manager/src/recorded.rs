@@ -1,5 +1,6 @@
 //! A volume's settings as a backup records them. The keys are part of the format: docs/internals/backup-format.md.
 
+use quoin_api::zones;
 use quoin_cluster::restores::PinnedBackup;
 use quoin_cluster::{Placement, VolumeSettings, rules};
 use quoin_types::IoLimits;
@@ -8,6 +9,8 @@ use std::str::FromStr;
 
 /// The key of each label that the storage nodes must have follows this.
 const ON: &str = "on.";
+/// Not among those, because older managers would refuse to restore a volume with such a label.
+const ZONES: &str = "zones";
 
 /// Leaves out the optional settings that are not set.
 pub(crate) fn record(settings: &VolumeSettings) -> BTreeMap<String, String> {
@@ -33,7 +36,8 @@ pub(crate) fn record(settings: &VolumeSettings) -> BTreeMap<String, String> {
     let words = [("durability", durability.to_string())].into_iter();
     let flags = [("local", placement.local), ("shared", *shared)].into_iter().filter(|(_, is_set)| *is_set);
     let own = numbers.chain(words).chain(flags.map(|(key, _)| (key, true.to_string())));
-    let on = placement.on.iter().map(|(key, value)| (format!("{ON}{key}"), value.clone()));
+    let own = own.chain(placement.zones().map(|zones| (ZONES, zones.to_owned())));
+    let on = placement.labels().map(|(key, value)| (format!("{ON}{key}"), value.clone()));
     own.map(|(key, value)| (key.to_owned(), value)).chain(on).collect()
 }
 
@@ -46,6 +50,8 @@ pub(crate) fn settings_of(backup: &PinnedBackup) -> VolumeSettings {
         .settings
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(ON)?.to_owned(), value.clone())));
+    let zones = backup.settings.get(ZONES).and_then(|list| zones::parse(list).ok());
+    let on = on.chain(zones.map(|list| (zones::KEY.to_owned(), list)));
     let mut labels = backup.labels.clone();
     // With this label, the volume would be deleted when its clients have left.
     labels.remove(rules::TEMPORARY_LABEL);
@@ -73,11 +79,12 @@ mod tests {
 
     #[test]
     fn all_settings_come_back() {
+        let on = [("ssd", "true"), (zones::KEY, "a,b")].map(|(key, value)| (key.into(), value.into())).into();
         let unusual = VolumeSettings {
             min_replicas: Some(1),
             shared: true,
             durability: Durability::WriteThrough,
-            placement: Placement { on: [("ssd".to_owned(), "true".to_owned())].into(), local: true },
+            placement: Placement { on, local: true },
             limits: IoLimits { iops: 500, bytes_per_second: 1 << 30, burst_ms: 20 },
             ..VolumeSettings::with_replicas(2)
         };
@@ -86,6 +93,7 @@ mod tests {
                 (record(&own), [(rules::TEMPORARY_LABEL.to_owned(), String::new())].into());
             let backup = PinnedBackup { settings, labels, ..PinnedBackup::default() };
             assert_eq!(settings_of(&backup), own);
+            assert!(backup.settings.keys().all(|key| !key.contains(zones::KEY)));
         }
     }
 }

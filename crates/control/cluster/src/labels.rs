@@ -1,6 +1,7 @@
 //! Labels of storage nodes and volumes, and where a volume's owner wants its copies.
 
 use crate::{Node, Refusal, rules};
+use quoin_api::zones;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +12,7 @@ pub type Labels = BTreeMap<String, String>;
 /// Where a volume's owner wants its copies. The default is anywhere in the default pool.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Placement {
-    /// New copies go only to nodes with all these labels.
+    /// New copies go only to nodes with all these labels. [`zones::KEY`] asks for one of some zones instead.
     pub on: Labels,
     /// Whether one copy follows the clients to their gateway's machine.
     pub local: bool,
@@ -21,12 +22,28 @@ impl Placement {
     /// Whether a node may get a copy.
     pub fn allows(&self, node: &Node) -> bool {
         (node.pool.is_empty() || node.pool == self.pool())
-            && self.on.iter().all(|(key, value)| node.label(key) == Some(value))
+            && !self.excludes_zone_of(node)
+            && self.labels().all(|(key, value)| node.label(key) == Some(value))
+    }
+
+    /// The zones that it keeps to, as `a,b`.
+    pub fn zones(&self) -> Option<&str> {
+        self.on.get(zones::KEY).map(String::as_str)
+    }
+
+    /// Whether a node may get no copy because of its zone.
+    pub fn excludes_zone_of(&self, node: &Node) -> bool {
+        self.zones().is_some_and(|wanted| !zones::contain(wanted, &node.zone))
+    }
+
+    /// The labels that it asks for, with that of its pool.
+    pub fn labels(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.on.iter().filter(|(key, _)| *key != zones::KEY)
     }
 
     /// The first label that a node would need, as `key=value`.
     pub fn lacking(&self, node: &Node) -> Option<String> {
-        let (key, value) = self.on.iter().find(|(key, value)| node.label(key) != Some(*value))?;
+        let (key, value) = self.labels().find(|(key, value)| node.label(key) != Some(*value))?;
         Some(format!("{key}={value}"))
     }
 }

@@ -117,7 +117,7 @@ impl State {
         }
     }
 
-    /// A node has other labels or another pool, so its copies may no longer have to move.
+    /// A node has other labels, or another pool or zone, so its copies may no longer have to move.
     pub(crate) fn relabelled(&mut self, node: NodeId) {
         let volumes = self.volumes_on(node).map(|(id, _)| id);
         let moving: Vec<VolumeId> = volumes.filter(|id| self.index.relocating.contains(id)).collect();

@@ -259,6 +259,9 @@ refusals! {
     LabelMissing { node: String, label: String } = Precondition, "label_missing",
         "storage node `{node}` lacks the label {label}, which the volume asks for",
         "choose another node, or label this one with `quoin node label`";
+    OtherZone { node: String, zones: String } = Precondition, "other_zone",
+        "storage node `{node}` is not in the volume's zones ({zones})",
+        "choose another node, or change the zones with `quoin volume set --zones`";
     NoOtherMachine(volume: String) = Precondition, "no_other_machine",
         "copies of volume `{volume}` share a machine, and no storage node on another machine has room",
         "start a storage node on another machine, then try again";

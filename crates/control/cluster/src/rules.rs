@@ -3,6 +3,7 @@
 use crate::labels::Labels;
 use crate::refusal::Refusal;
 use crate::volume::segment_count;
+use quoin_api::zones;
 use quoin_types::limits::{
     REPLICAS_MAX, SEGMENT_BYTES_MAX, SEGMENTS_MAX, VOLUME_BYTES_MAX, VOLUME_NAME_BYTES_MAX,
 };
@@ -93,6 +94,18 @@ pub fn check_labels(labels: &Labels) -> Result<(), Refusal> {
     }
     let mut words = labels.iter().flat_map(|(key, value)| [key, value]);
     words.try_for_each(|word| check_name(word, LABEL_BYTES_MAX, b"._-/", "a label", LABEL_HINT))
+}
+
+/// Checks the labels and the zones that a volume asks for.
+pub fn check_on(on: &Labels) -> Result<(), Refusal> {
+    let mut labels = on.clone();
+    if let Some(list) = labels.remove(zones::KEY) {
+        let refused = |hint| Refusal::Invalid(format!("`{}` is no list of zones", list.escape_debug()), hint);
+        if zones::parse(&list).map_err(refused)? != list {
+            return Err(refused("sort the zones, name each once, and leave out spaces"));
+        }
+    }
+    check_labels(&labels)
 }
 
 /// Checks the limits of a volume.

@@ -4,7 +4,7 @@
 //! accepted at creation, stored, shown, sent to gateways and storage nodes, and restored by a rebuild.
 
 use crate::codec::{Codec, CodecError};
-use crate::{Format, Labels, Placement, Refusal, rules};
+use crate::{Feature, Format, Labels, Placement, Refusal, rules};
 use quoin_api::v1;
 use quoin_types::{Durability, IoLimits, WrappedKey, quorum};
 
@@ -69,7 +69,7 @@ impl VolumeSettings {
             shared: _,
         } = self;
         rules::check_replicas(*replicas)?;
-        rules::check_labels(&placement.on)?;
+        rules::check_on(&placement.on)?;
         rules::check_labels(labels)?;
         rules::check_limits(*limits)?;
         rules::check_min_replicas(*min_replicas, *replicas)
@@ -87,6 +87,9 @@ impl VolumeSettings {
             wrapped_key,
             shared,
         } = self;
+        if placement.zones().is_some() {
+            return Feature::Zones.since();
+        }
         if *shared {
             return Format::V7;
         }

@@ -95,7 +95,6 @@ impl Sight {
 
     /// Why a storage node cannot get a copy of the volume.
     pub(crate) fn why_closed(&self, node: &v1::Node) -> Option<&'static str> {
-        let mut wanted = self.volume.placement.iter().flat_map(|placement| &placement.on);
         if node.health() != v1::NodeHealth::Online {
             Some("not online")
         } else if matches!(node.mode(), v1::NodeMode::Cordoned | v1::NodeMode::Draining) {
@@ -103,7 +102,8 @@ impl Sight {
         } else if !node.serves(self.volume.pool()) {
             Some("in another pool, which needs a drill with --pool")
         } else {
-            wanted.any(|(key, value)| node.labels.get(key) != Some(value)).then_some("left out by --on")
+            let is_left_out = self.volume.placement.as_ref().is_some_and(|wanted| !node.meets(&wanted.on));
+            is_left_out.then_some("left out by --on or --zones")
         }
     }
 

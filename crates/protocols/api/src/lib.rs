@@ -14,6 +14,7 @@ pub mod pools;
 mod publications;
 mod trust;
 pub mod usage;
+pub mod zones;
 
 /// The definitions of all messages and services, as an encoded `FileDescriptorSet`.
 pub static DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -2,6 +2,7 @@
 
 use super::{table, words};
 use quoin_api::v1::{Node, Relocation, Replica, ReplicaReason, ReplicaState, Segment, Volume};
+use quoin_api::zones;
 use std::collections::BTreeMap;
 
 /// Labels as they are written on the command line.
@@ -15,6 +16,7 @@ pub(crate) fn constraints(volume: &Volume, nodes: &[Node]) -> Vec<(&'static str,
     let mut placement = volume.placement.clone().unwrap_or_default();
     let fields = [
         placement.on.remove(quoin_api::pools::LABEL).map(|pool| ("pool", pool)),
+        placement.on.remove(zones::KEY).map(|zones| ("zones", zones)),
         (!placement.on.is_empty()).then(|| ("only on", labels(&placement.on))),
         volume.relocation.as_ref().map(|left| ("moving", moving(left))),
         placement.local.then(|| ("local copy", local(volume, nodes))),
@@ -108,6 +110,12 @@ fn why(volume: &Volume, copy: &Replica, node: &Node, others: &[&Node]) -> String
     let lacks = if volume.relocation.is_some() { "lacks" } else { "no longer has" };
     let wanted = volume.placement.iter().flat_map(|placement| &placement.on);
     for (key, value) in wanted.filter(|(key, _)| *key != quoin_api::pools::LABEL) {
+        if key == zones::KEY {
+            parts.extend(
+                (!zones::contain(value, &node.zone)).then(|| "outside the volume's zones".to_owned()),
+            );
+            continue;
+        }
         let has = if node.labels.get(key) == Some(value) { "has" } else { lacks };
         parts.push(format!("{has} {key}={value}"));
     }

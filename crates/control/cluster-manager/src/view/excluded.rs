@@ -6,6 +6,7 @@ use crate::view::{View, pools};
 use quoin_api::v1::ReplicaLimit;
 use quoin_cluster::{Mode, Node, Placement, Refusal};
 use quoin_types::limits::SEGMENTS_MAX;
+use std::collections::BTreeSet;
 
 /// How many nodes are named.
 const NAMED_MAX: usize = 8;
@@ -32,11 +33,26 @@ pub(crate) fn explain(view: &View<'_>, refusal: Refusal, placement: &Placement) 
         if view.state.has_pools() {
             refused.hint += &format!("; or {}", pools::choice(view.state));
         }
-        if placement.on.keys().any(|key| key != quoin_api::pools::LABEL) {
+        if placement.zones().is_some() {
+            refused.hint += &format!("; or {}", choice_of_zones(view, placement));
+        }
+        if placement.labels().any(|(key, _)| key != quoin_api::pools::LABEL) {
             refused.hint += "; `quoin node label` sets labels";
         }
     }
     refused
+}
+
+/// A hint for a volume whose zones cannot take it. They may be those of a backup from another site.
+pub(crate) fn choice_of_zones(view: &View<'_>, placement: &Placement) -> String {
+    let nodes = view.state.nodes().values().filter(|node| !placement.excludes_pool_of(node));
+    let known: BTreeSet<String> = nodes.map(|node| node.zone.clone()).collect();
+    format!(
+        "choose other zones than {} (the storage nodes are in {}) with `--zones` or the class's `zones`; \
+         `backup restore VOLUME`, `standby create` and `volume set` also take `--anywhere`",
+        placement.zones().unwrap_or_default(),
+        first_few(&Vec::from_iter(known))
+    )
 }
 
 /// Refuses a pool that has no storage nodes, if others have.
@@ -51,6 +67,9 @@ pub(crate) fn check_pool(view: &View<'_>, placement: &Placement) -> Result<(), R
 
 /// The rule that keeps new copies off a node, in words that follow its name.
 pub(crate) fn why(view: &View<'_>, node: &Node, placement: &Placement) -> Option<String> {
+    if placement.excludes_zone_of(node) {
+        return Some(format!("is in the excluded zone {}", node.zone));
+    }
     if let Some(label) = placement.lacking(node) {
         return Some(format!("lacks the label {label}"));
     }

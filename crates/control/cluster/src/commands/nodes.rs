@@ -95,7 +95,7 @@ impl RegisterNode {
             node.pool.clone_from(&self.pool);
         }
         state.nodes.insert(id, node);
-        if enters_pool {
+        if enters_pool || known.as_ref().is_some_and(|known| known.zone != self.zone) {
             state.index.note_pools(&state.nodes);
             state.relabelled(id);
         }

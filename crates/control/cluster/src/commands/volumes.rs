@@ -148,7 +148,7 @@ impl ModifyVolume {
             publications::check_unpublished(volume)?;
         }
         if self.sets_on {
-            rules::check_labels(&self.on)?;
+            rules::check_on(&self.on)?;
             settings.placement.on.clone_from(&self.on);
             quotas::check_move(state, volume, settings.placement.pool())?;
             let name = volume.name.clone();

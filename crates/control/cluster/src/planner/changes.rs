@@ -38,6 +38,11 @@ pub fn plan_move(
         if let Some(label) = state.nodes().get(&to).and_then(|node| volume.settings.placement.lacking(node)) {
             return Err(Refusal::LabelMissing { node: name_of(state, to), label });
         }
+        let wanted = &volume.settings.placement;
+        if state.nodes().get(&to).is_some_and(|node| wanted.excludes_zone_of(node)) {
+            let zones = wanted.zones().unwrap_or_default().to_owned();
+            return Err(Refusal::OtherZone { node: name_of(state, to), zones });
+        }
         nodes.retain(|load| load.node == to);
         if nodes.is_empty() {
             let is_closed = state.nodes().get(&to).is_some_and(|node| node.mode != Mode::Open);

@@ -12,8 +12,8 @@ use crate::units::duration::Period;
 use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::Args;
-use quoin_api::pools;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
+use quoin_api::{pools, zones};
 use quoin_cluster::majority::halves;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_types::limits::REPLICAS_MAX;
@@ -64,6 +64,9 @@ pub(crate) struct SettingFlags {
     /// Place copies only on storage nodes with these labels, for example ssd=true
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     on: Vec<String>,
+    /// Place copies only on storage nodes in these zones
+    #[arg(long, value_name = "ZONE,...", value_parser = zones::parse)]
+    zones: Option<String>,
     /// Keep one copy on the machine where the volume is used, if that has a storage node
     #[arg(long)]
     local: bool,
@@ -82,12 +85,13 @@ pub(crate) struct SettingFlags {
 
 impl SettingFlags {
     /// For commands that do not always create a volume. Clap makes no group of flags that flatten others.
-    pub(crate) const IDS: [&str; 12] = [
+    pub(crate) const IDS: [&str; 13] = [
         "copies",
         "min_copies",
         "durability",
         "pool",
         "on",
+        "zones",
         "local",
         "label",
         "iops",
@@ -109,6 +113,10 @@ impl SettingFlags {
         if let Some(PoolName(pool)) = &self.pool {
             relocation::check_managers(client).await?;
             placement.on.insert(pools::LABEL.to_owned(), pool.clone());
+        }
+        if let Some(list) = &self.zones {
+            relocation::check_managers(client).await?;
+            placement.on.insert(zones::KEY.to_owned(), list.clone());
         }
         if self.shared {
             // An older manager would create a volume that is not shared.

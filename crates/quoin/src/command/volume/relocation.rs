@@ -16,7 +16,7 @@ pub(crate) async fn check_managers(client: &Client) -> Result<(), Failure> {
     if client.ask(Cluster::get_status, GetStatusRequest { brief: true }).await?.knows_pools {
         return Ok(());
     }
-    Err(Failure::failed("some cluster managers are too old for pools and for changes of placement")
+    Err(Failure::failed("some cluster managers are too old for pools, zones and changes of placement")
         .hint("upgrade all of them to 0.5.0 or later; `quoin manager list` shows their versions"))
 }
 

@@ -8,7 +8,8 @@ use crate::failure::Failure;
 use crate::options::value::PoolName;
 use crate::view::{Report, json};
 use clap::{ArgGroup, Args};
-use quoin_api::v1;
+use quoin_api::{pools, v1, zones};
+use quoin_cluster::Labels;
 use quoin_cluster::majority::halves;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_types::Durability;
@@ -30,8 +31,11 @@ pub(crate) struct SetArgs {
     /// Move its copies to storage nodes with these labels, which replace those that it has asked for so far
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', group = "change")]
     on: Vec<String>,
+    /// Move its copies to storage nodes in these zones
+    #[arg(long, value_name = "ZONE,...", value_parser = zones::parse, group = "change")]
+    zones: Option<String>,
     /// Let it use all storage nodes of its pool again
-    #[arg(long, group = "change", conflicts_with = "on")]
+    #[arg(long, group = "change", conflicts_with_all = ["on", "zones"])]
     anywhere: bool,
     #[command(flatten)]
     wait: NoWaitArgs,
@@ -51,7 +55,7 @@ pub(crate) struct SetArgs {
     #[arg(long, group = "change")]
     unguarded: bool,
     /// Continue without a source that is lost for good. Whatever was not copied from it is lost too
-    #[arg(long, group = "change", conflicts_with_all = ["durability", "min_copies", "pool", "on", "anywhere", "label", "remove_label", "policy", "no_policy", "unguarded"])]
+    #[arg(long, group = "change", conflicts_with_all = ["durability", "min_copies", "pool", "on", "zones", "anywhere", "label", "remove_label", "policy", "no_policy", "unguarded"])]
     forget_source: bool,
     /// With --forget-source: do not ask for confirmation
     #[arg(long, requires = "forget_source")]
@@ -64,8 +68,9 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
     }
     let mut set_labels = labels::parse(&args.label)?;
     set_labels.extend(policy::labels(client, &args.policy, &args.no_policy).await?);
-    let on = v1::NodeLabels { labels: labels::parse(&args.on)? };
-    let on = (args.anywhere || !args.on.is_empty()).then_some(on);
+    let node_labels = labels::parse(&args.on)?;
+    let before = lookup::get(client, &args.name).await?;
+    let on = new_on(&args, node_labels, &before);
     let moves = on.is_some() || args.pool.is_some();
     if moves {
         relocation::check_managers(client).await?;
@@ -78,7 +83,7 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
         unguard: args.unguarded,
         min_replicas: args.min_copies,
-        volume: Some(lookup::get(client, &args.name).await?.reference()),
+        volume: Some(before.reference()),
     };
     let mut volume = client.ask(Cluster::modify_volume, request).await?;
     let mut text = format!("changed {}\n", args.name);
@@ -93,6 +98,19 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         text += &relocation::outcome(&volume);
     }
     Ok(Report::new(text, json::Volume::from(&volume)))
+}
+
+/// The API replaces labels and zones together, but each of their flags leaves the other alone.
+fn new_on(args: &SetArgs, node_labels: Labels, volume: &v1::Volume) -> Option<v1::NodeLabels> {
+    if node_labels.is_empty() && args.zones.is_none() {
+        return args.anywhere.then(v1::NodeLabels::default);
+    }
+    let mut former = volume.placement.clone().unwrap_or_default().on;
+    former.remove(pools::LABEL);
+    let former_zones = former.remove(zones::KEY);
+    let mut labels = if node_labels.is_empty() { former } else { node_labels };
+    labels.extend(args.zones.clone().or(former_zones).map(|list| (zones::KEY.to_owned(), list)));
+    Some(v1::NodeLabels { labels })
 }
 
 /// In the API, 0 stands for a majority.

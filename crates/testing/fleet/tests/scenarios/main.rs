@@ -69,6 +69,7 @@ mod useless;
 mod withdrawals;
 mod witness;
 mod world;
+mod zones;
 
 use quoin_api::v1;
 use quoin_cluster::{Reason, Replica, Segment};

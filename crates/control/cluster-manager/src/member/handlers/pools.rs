@@ -31,7 +31,7 @@ pub(super) fn new_labels(
     let former = &volume.settings.placement;
     let on = request.on.as_ref().map_or(&former.on, |on| &on.labels);
     let pool = request.pool.as_ref().or(on.get(LABEL)).map_or(former.pool(), String::as_str);
-    rules::check_labels(on)?;
+    rules::check_on(on)?;
     check_name(pool).map_err(|why| Refused::invalid(&why))?;
     let mut wanted = Placement { on: on.clone(), ..*former };
     wanted.set_pool(pool);
@@ -108,6 +108,7 @@ fn check_room(view: &View<'_>, volume: &Volume, wanted: &Placement) -> Result<()
     );
     let hint = match wanted.on.keys().all(|key| key == LABEL) {
         true => pools::choice(state),
+        false if wanted.zones().is_some() => excluded::choice_of_zones(view, wanted),
         false => {
             "label more nodes with `quoin node label`, or ask for other labels with `--on` or `--anywhere`"
                 .to_owned()

@@ -69,6 +69,7 @@ pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &mut Context<'_>) ->
     match cx.trigger.clone() {
         Trigger::Applied(Err(refusal @ Refusal::TooFewNodes { replicas: 3, .. }))
             if cx.state.storage_machines().len() == 2
+                && settings.placement.zones().is_none()
                 && cx.state.pools().contains(settings.placement.pool()) =>
         {
             let refused = excluded::explain(&cx.view(), refusal, &settings.placement);
