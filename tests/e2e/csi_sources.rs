@@ -172,3 +172,23 @@ fn backup_programs_learn_what_has_data_and_what_has_changed() {
     plugin.delete_snapshot(&sunday).unwrap();
     refused(plugin.ranges(Some(&sunday), &monday, 0, 0), Code::NotFound, "no snapshot");
 }
+
+#[test]
+fn many_clones_of_one_claim_at_once_do_not_each_wait_for_a_snapshot_of_their_own() {
+    const CLONES: usize = 24;
+    let (roles, plugin, _, id, live) = with_volume();
+    drop(live);
+    plugin.unpublish(&id, "gateway-a").unwrap();
+    std::thread::scope(|scope| {
+        for name in (0..CLONES).map(|number| format!("copy-{number}")) {
+            let (plugin, id) = (&plugin, &id);
+            scope.spawn(move || {
+                until("a clone", PATIENCE, || {
+                    plugin.create_from(&name, 0, &block(), id).map_err(|status| status.to_string())
+                })
+            });
+        }
+    });
+    let snapshots = roles.json(&["snapshot", "list", "--all"])["snapshots"].as_array().unwrap().len();
+    assert!((1..CLONES / 2).contains(&snapshots), "{snapshots} snapshots were taken");
+}
