@@ -127,6 +127,12 @@ impl State {
             && snapshot.name.starts_with(SNAPSHOT_PREFIX)
     }
 
+    /// The snapshot that is being taken for clones of a volume. There is one at a time, so that no queue can form.
+    pub fn pending_clone_snapshot<'a>(&self, volume: &'a Volume) -> Option<&'a Snapshot> {
+        let is_pending = |one: &&Snapshot| one.for_clone.is_some() && one.state == SnapshotState::Taking;
+        volume.snapshots.iter().find(is_pending).filter(|_| self.supports(Feature::CommonSources))
+    }
+
     /// The snapshot of an earlier clone, if a new one would be the same (rule D3). `idle_since` is a snapshot of the
     /// present attachment after which nothing was written.
     pub fn common_source<'a>(
@@ -145,7 +151,8 @@ impl State {
 }
 
 /// Begins the hidden snapshot through which a request clones a volume as it is now. A repeated request finds it by its
-/// id, and another request never does, because it may have to see later writes.
+/// id. Another request may have to see later writes, so it only shares a snapshot that began after it arrived (rule D3).
+/// It must therefore not propose this while it sees a [`State::pending_clone_snapshot`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BeginCloneSnapshot {
     /// The volume.
@@ -159,6 +166,9 @@ codec!(BeginCloneSnapshot <=> v1::BeginCloneSnapshotCommand { volume, request_id
 impl BeginCloneSnapshot {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let volume = state.living(self.volume)?;
+        if let Some(shared) = state.pending_clone_snapshot(volume) {
+            return Ok(Outcome::Snapshot(shared.id));
+        }
         let name = unused_name(&[volume], SNAPSHOT_PREFIX);
         let outcome = BeginSnapshot { volume: volume.name.clone(), name }.apply(state)?;
         if let Outcome::Snapshot(id) = outcome {

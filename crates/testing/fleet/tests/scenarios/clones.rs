@@ -331,3 +331,29 @@ fn clones_of_an_attached_volume_share_a_snapshot_only_on_a_report_that_is_newer_
     fleet.gateways[0].is_idle = false;
     assert_ne!(clone(&mut fleet, "late", "db").unwrap().source.unwrap().snapshot, common);
 }
+
+#[test]
+fn clones_that_are_requested_together_share_a_snapshot_but_never_one_that_began_before_them() {
+    let mut fleet = with_monday(SMALL);
+    fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
+    fleet.gateways[0].is_watch_stalled = true;
+    let waves =
+        ["early", "late"].map(|wave| Vec::from_iter((0..50).map(|number| format!("{wave}-{number}"))));
+    for wave in &waves {
+        for name in wave {
+            let mut request = cloning(name, "db");
+            request.volume.as_mut().unwrap().replicas = 1;
+            fleet.managers.request(request.into());
+        }
+        fleet.run(SECOND / 2);
+        assert_eq!(everything(&fleet), ["db", "db@monday", "db@clone~"], "nothing queues behind the first");
+    }
+    fleet.gateways[0].is_watch_stalled = false;
+    // No request is repeated, so each has to succeed before its time is up.
+    fleet.until(MINUTE, |fleet| fleet.state().volumes().len() == 101);
+    let [early, late] = waves.map(|wave| {
+        BTreeSet::from_iter(wave.iter().map(|name| named(&fleet, name).source.unwrap().snapshot))
+    });
+    assert_eq!((early.len(), late.len()), (1, 1));
+    assert!(early < late, "the late ones must see what was written in between");
+}

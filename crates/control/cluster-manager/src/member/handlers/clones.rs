@@ -17,7 +17,8 @@ use quoin_cluster::{Feature, Node, Outcome, Refusal, Snapshot, SnapshotState, Vo
 use quoin_types::SnapshotId;
 
 /// A clone of a volume takes two commands: one for a hidden snapshot, and one for the clone. Only the second has the
-/// request's id. It needs no new snapshot if the volume has not changed since its last clone.
+/// request's id. It needs no new snapshot if the volume has not changed since its last clone, and requests that arrive
+/// together get the same one.
 pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let (Some(wanted), Some(from)) = (&request.volume, &request.from) else {
         return Err(Refused::invalid("the request names no volume, or no source"));
@@ -25,20 +26,29 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
     let placement = settings_of(wanted)?.placement;
     let explain = |refusal: Refusal, cx: &Context<'_>| excluded::explain(&cx.view(), refusal, &placement);
     let is_of_volume = from.id == 0 && from.name.is_empty();
-    match cx.trigger.clone() {
+    let assigned = match cx.trigger.clone() {
         Trigger::Arrived => return Ok(Step::Read),
         // The snapshot has gone with the last of the other clones.
         Trigger::Applied(Err(Refusal::SnapshotUnknown { .. })) if is_of_volume => return Ok(Step::Read),
         Trigger::Applied(Err(refusal)) => return Err(explain(refusal, cx)),
-        Trigger::Applied(Ok(Outcome::Snapshot(_))) => cx.hurry = true,
+        Trigger::Applied(Ok(Outcome::Snapshot(id))) => {
+            cx.hurry = true;
+            Some(id)
+        }
         Trigger::Applied(Ok(outcome)) => return until_created(volume_of(outcome)?, cx),
         Trigger::Recheck(Until::Created(id)) => return until_created(id, cx),
-        Trigger::Current | Trigger::Recheck(_) => {}
-    }
+        Trigger::Recheck(Until::Taken(id)) => Some(id),
+        Trigger::Current | Trigger::Recheck(_) => None,
+    };
     check_upgraded(cx)?;
     let (volume, snapshot) = if is_of_volume {
         let volume = owner_of(cx.state, from)?;
-        (volume, volume.snapshots.iter().find(|snapshot| snapshot.for_clone == Some(cx.request_id)))
+        let own = volume.snapshots.iter().find(|snapshot| snapshot.for_clone == Some(cx.request_id));
+        let snapshot = own.or_else(|| volume.snapshot(assigned?));
+        if let Some(wait) = until_taken(volume, snapshot, cx)? {
+            return Ok(wait);
+        }
+        (volume, snapshot)
     } else {
         visible_snapshot(cx.state, Some(from)).map(|(volume, snapshot)| (volume, Some(snapshot)))?
     };
@@ -64,10 +74,6 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
     // A client may have written between an earlier report and this request.
     let is_fresh = cx.live.is_report_newer(volume, waits_since(cx)) == Some(true);
     match snapshot.or_else(|| cx.state.common_source(volume, idle_since(volume, cx).filter(|_| is_fresh))) {
-        Some(taking) if taking.hidden && taking.state == SnapshotState::Taking => {
-            has_gateway(volume, cx)?;
-            Ok(Step::Wait(Until::Taken(taking.id)))
-        }
         Some(snapshot) => Ok(Step::propose(CloneVolume {
             create,
             from: volume.id,
@@ -91,6 +97,22 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
             Ok(Step::ProposeAlso(BeginCloneSnapshot { volume: volume.id, request_id: cx.request_id }.into()))
         }
     }
+}
+
+/// Lets a request wait for its snapshot. If it has none yet, it waits for the one that was begun before it arrived, which
+/// may lack writes that it must see. `None` if there is nothing to wait for.
+fn until_taken<R>(
+    volume: &Volume,
+    snapshot: Option<&Snapshot>,
+    cx: &Context<'_>,
+) -> Result<Option<Step<R>>, Refused> {
+    let until = match snapshot {
+        Some(own) if own.state == SnapshotState::Taking => Until::Taken(own.id),
+        None if cx.state.pending_clone_snapshot(volume).is_some() => Until::Decidable,
+        _ => return Ok(None),
+    };
+    has_gateway(volume, cx)?;
+    Ok(Some(Step::Wait(until)))
 }
 
 /// The snapshot that a volume still equals, by its gateway's last report. A client could have writes in its cache.
