@@ -79,7 +79,6 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
         calls: Calls::new(&mut registry),
         volumes_per_node: config.volumes_per_node,
         returns: Arc::default(),
-        clones: Default::default(),
     };
     let client = managers.clone();
     let must_join = config.membership.join.is_some();

@@ -6,17 +6,9 @@ use super::{capacity, health, lists, publications, snapshots, volumes};
 use crate::Calls;
 use crate::v1::controller_service_capability::{self as capability, rpc::Type};
 use crate::v1::*;
-use futures_util::future::OptionFuture;
-use parking_lot::Mutex;
 use quoin_rpc::Managers;
-use quoin_types::in_use::InUse;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 use tonic::{Request, Response, Result};
-
-/// A clone of a volume may need a snapshot of its own, and those are taken one by one. In a long queue, every request
-/// would time out before its turn, and its retry would add another snapshot.
-const CLONES_AT_ONCE: usize = 4;
 
 const CAPABILITIES: &[Type] = &[
     Type::CreateDeleteVolume,
@@ -42,19 +34,6 @@ pub(super) struct Service {
     pub(super) calls: Calls,
     pub(super) volumes_per_node: u32,
     pub(super) returns: Arc<Returns>,
-    /// By the id of the volume that is cloned.
-    pub(super) clones: Mutex<InUse<Semaphore>>,
-}
-
-impl Service {
-    fn turns_to_clone(&self, request: &CreateVolumeRequest) -> Option<Arc<Semaphore>> {
-        match request.volume_content_source.as_ref()?.r#type.as_ref()? {
-            volume_content_source::Type::Volume(from) => {
-                Some(self.clones.lock().share(&from.volume_id, || Semaphore::new(CLONES_AT_ONCE)))
-            }
-            volume_content_source::Type::Snapshot(_) => None,
-        }
-    }
 }
 
 #[tonic::async_trait]
@@ -65,12 +44,7 @@ impl controller_server::Controller for Service {
     ) -> Result<Response<CreateVolumeResponse>> {
         let request = request.into_inner();
         let key = format!("volume {}", request.name);
-        let turns = self.turns_to_clone(&request);
-        let create = volumes::create(self.managers.clone(), self.returns.clone(), request);
-        let work = async move {
-            let _turn = OptionFuture::from(turns.as_deref().map(Semaphore::acquire)).await;
-            create.await
-        };
+        let work = volumes::create(self.managers.clone(), self.returns.clone(), request);
         self.calls.change("CreateVolume", key, work).await
     }
 
