@@ -71,10 +71,11 @@ pub struct ScrubJob {
     found: Vec<(MapId, ExtentIndex)>,
     suspects: Vec<(MapId, ExtentIndex, Entry, Harm)>,
     /// Extents that are being written, and are checked all the same.
-    busy: Vec<(MapId, ExtentIndex, ExtentPlan)>,
+    busy: Vec<(MapId, ExtentIndex, Entry, ExtentPlan)>,
     /// Entries for the next step.
     ahead: Option<MapRead>,
     report: ScrubReport,
+    has_run: bool,
 }
 
 /// The result of a step.
@@ -136,11 +137,20 @@ impl fmt::Display for Damage {
 
 impl ScrubJob {
     fn add(&mut self, map: MapId, extent: ExtentIndex, entry: Entry) {
+        self.count(&entry);
+        self.extents.push((map, extent, entry));
+    }
+
+    fn add_busy(&mut self, map: MapId, extent: ExtentIndex, entry: Entry, plan: ExtentPlan) {
+        self.count(&entry);
+        self.busy.push((map, extent, entry, plan));
+    }
+
+    fn count(&mut self, entry: &Entry) {
         self.report.extents += 1;
         let data_bytes = u64::from(entry.zero_mask.count_zeros()) * BLOCK as u64;
         self.report.bytes += ENTRY_BYTES as u64 + data_bytes;
         self.report.data_bytes += data_bytes;
-        self.extents.push((map, extent, entry));
     }
 
     /// Counts an entry without data to check.
@@ -162,8 +172,14 @@ impl ScrubJob {
 
     /// Verifies the data. What write-back has written is read from the device, not only from the page cache.
     pub fn run(&mut self) {
+        if std::mem::replace(&mut self.has_run, true) {
+            return;
+        }
         self.ahead.take().iter().for_each(MapRead::run);
-        self.busy.iter_mut().for_each(|(.., plan)| plan.run());
+        for (.., entry, plan) in &mut self.busy {
+            drop_cached(&self.data, entry);
+            plan.run();
+        }
         let with_data = self.extents.iter().filter(|(.., entry)| entry.slot.is_some()).count();
         let mut unreadable = 0;
         for (map, extent, entry) in std::mem::take(&mut self.extents) {
@@ -175,7 +191,7 @@ impl ScrubJob {
             unreadable += usize::from(is_in_doubt && !has_readable_end(&self.data, &entry));
             self.suspects.extend(harm.map(|harm| (map, extent, entry, harm)));
         }
-        self.report.is_mostly_unreadable |= 2 * unreadable > with_data;
+        self.report.is_mostly_unreadable = 2 * unreadable > with_data;
     }
 }
 
@@ -188,11 +204,15 @@ fn has_readable_end(data: &Blocks, entry: &Entry) -> bool {
         .any(|at| data.file().read_at(&mut [0; BLOCK], at).is_ok())
 }
 
-fn harm_of(data: &Blocks, extent: ExtentIndex, entry: &Entry) -> Option<Harm> {
+fn drop_cached(data: &Blocks, entry: &Entry) {
     for (slot, _) in entry.sources() {
         // If this fails, the data in the cache is verified, which is better than nothing.
         let _ = data.file().drop_cached(slot.byte_offset(), EXTENT_BYTES);
     }
+}
+
+fn harm_of(data: &Blocks, extent: ExtentIndex, entry: &Entry) -> Option<Harm> {
+    drop_cached(data, entry);
     entry.sources().find_map(|(slot, mask)| harm_of_blocks(data, extent, entry, slot, mask))
 }
 
@@ -257,7 +277,9 @@ impl Engine {
             };
             let map = MapId { replica: id, layer };
             match self.look_up(map, extent) {
-                Ok(_) if is_pending => job.busy.push((map, extent, self.plan_extent(id, view, extent)?)),
+                Ok(entry) if is_pending => {
+                    job.add_busy(map, extent, entry, self.plan_extent(id, view, extent)?);
+                }
                 Ok(entry) => job.add(map, extent, entry),
                 Err(_) => job.add_damaged(map, extent),
             }
@@ -275,6 +297,7 @@ impl Engine {
             busy: Vec::new(),
             ahead: None,
             report: ScrubReport::default(),
+            has_run: false,
         }
     }
 
@@ -367,7 +390,7 @@ impl Engine {
         self.statistics.mismatches += mismatches.count() as u64;
         report
             .damaged
-            .extend(busy.into_iter().filter_map(|(map, extent, plan)| self.damage_met(map, extent, plan)));
+            .extend(busy.into_iter().filter_map(|(map, extent, _, plan)| self.damage_met(map, extent, plan)));
         report
     }
 

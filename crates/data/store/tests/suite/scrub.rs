@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use bytes::Bytes;
-use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
+use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation};
 use quoin_store::{Damage, Engine, Harm, Scrub, ScrubReport, View};
 use quoin_types::{BlockIndex, ExtentIndex, ReplicaId, Seq};
 
@@ -137,4 +137,49 @@ fn a_check_on_demand_finds_damage_beside_a_block_that_is_being_written() {
     let job = engine.start_scrub_of(TWO, View::Live, 0..64).unwrap();
     let found = engine.finish_scrub(job).damaged;
     assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.harm)), [Harm::Block(BlockIndex(50))]);
+}
+
+/// A disk whose first extent has three blocks in its slot, and a fourth that is being written.
+fn with_busy_extent() -> (MemDir, FaultyDir, Engine) {
+    let (memory, dir, mut engine) = faulty_disk();
+    write(&mut engine, ONE, 1, 0, &[1, 2, 3]).unwrap();
+    checkpoint_into_maps(&mut engine);
+    write(&mut engine, ONE, 2, 3, &[4]).unwrap();
+    (memory, dir, engine)
+}
+
+/// The engine's owner ends the step, and must not wait for a device that fails.
+#[test]
+fn the_end_of_a_step_does_not_repeat_a_read_that_has_failed() {
+    let (_, dir, mut engine) = with_busy_extent();
+    let mut job = engine.start_scrub_of(ONE, View::Live, 0..1).unwrap();
+    dir.inject(lasting_fault(Operation::Read, "", Effect::InputOutput));
+    job.run();
+    dir.heal();
+    dir.inject(fault(Operation::Read, "data", Effect::InputOutput));
+    let found = engine.finish_scrub(job).damaged;
+    assert!(dir.has_faults_left(), "it has read again");
+    assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.harm)), [Harm::Unreadable]);
+}
+
+#[test]
+fn an_extent_that_is_being_written_is_checked_on_the_device() {
+    let (memory, _, mut engine) = with_busy_extent();
+    let first = find(&memory, 1);
+    damage(&memory, "data", first);
+    // Only the page cache gets the right content back.
+    memory.open("data", OpenMode::Existing).unwrap().write_at(&block(1), first).unwrap();
+    memory.fail_write_back("data", || true);
+    assert_eq!(read(&mut engine, ONE, 0, 1), [1]);
+    let job = engine.start_scrub_of(ONE, View::Live, 0..1).unwrap();
+    let found = engine.finish_scrub(job).damaged;
+    assert_eq!(Vec::from_iter(found.iter().map(|damage| damage.harm)), [Harm::Block(BlockIndex(0))]);
+}
+
+#[test]
+fn an_extent_that_is_being_written_counts_as_checked() {
+    let (_, _, mut engine) = with_busy_extent();
+    let job = engine.start_scrub_of(ONE, View::Live, 0..1).unwrap();
+    assert_eq!(engine.finish_scrub(job).extents, 1);
+    assert_eq!(engine.statistics().scrubbed_bytes, 4 * BLOCK as u64 + 96);
 }
