@@ -3,7 +3,7 @@
 use crate::support::messages::{gateway, open, start};
 use crate::support::{OFF, assignment, node_on};
 use bytes::Bytes;
-use quoin_disk::MemDir;
+use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_storage_node::node::{Node, Output, SYNCS_MAX};
 use quoin_store::{Options, SyncJob};
 use quoin_types::{Epoch, Moment, ReplicaId, Seq, SessionId};
@@ -19,7 +19,11 @@ const EPOCH: Epoch = Epoch(1);
 fn with_replica() -> (Node, SessionId) {
     // So large that no checkpoint begins.
     let options = Options { journal_file_bytes: 1 << 20, journal_files: 4, reserve_bytes: 0 };
-    let mut node = node_on(Arc::new(MemDir::new()), 100, options, OFF, NOW);
+    with_replica_on(Arc::new(MemDir::new()), options)
+}
+
+fn with_replica_on(dir: Arc<dyn Dir>, options: Options) -> (Node, SessionId) {
+    let mut node = node_on(dir, 100, options, OFF, NOW);
     node.on_assignments(&[assignment(REPLICA, 1)], NOW).unwrap();
     settle(&mut node);
     let session = node.on_session(gateway(1));
@@ -68,8 +72,12 @@ fn heard(node: &mut Node) -> (Vec<(u64, u64)>, Option<SyncJob>) {
 }
 
 fn write(seq: u64) -> Message {
-    let data = Bytes::from(vec![seq as u8; 4096]);
-    let checksums = vec![crc32fast::hash(&data)];
+    write_blocks(seq, 1)
+}
+
+fn write_blocks(seq: u64, count: usize) -> Message {
+    let data = Bytes::from(vec![seq as u8; count * 4096]);
+    let checksums = quoin_wire::block_checksums(&data);
     Message::Write(Write {
         replica: REPLICA,
         epoch: EPOCH,
@@ -134,6 +142,22 @@ fn a_write_that_nobody_waits_for_delays_no_report_and_gets_no_sync() {
     assert_eq!(finish(&mut node, first).0, [(1, 1)]);
     let (told, sync) = finish(&mut node, second);
     assert_eq!((told.last(), sync.is_none()), (Some(&(3, 2)), true));
+}
+
+#[test]
+fn a_batch_is_reported_although_the_change_that_it_made_way_for_has_failed() {
+    let dir = Arc::new(FaultyDir::new(MemDir::new()));
+    let options = Options { journal_file_bytes: 32 << 10, journal_files: 7, reserve_bytes: 0 };
+    let (mut node, session) = with_replica_on(dir.clone(), options);
+    let (operation, effect) = (Operation::Allocate, Effect::NoSpace);
+    dir.inject(Fault { operation, name_prefix: "map.2".to_owned(), after: 0, times: u64::MAX, effect });
+    // No other record joins a batch that takes a quarter of the journal.
+    node.on_message(session, write_blocks(1, 15), NOW).unwrap();
+    assert!(node.engine().has_uncommitted());
+    node.on_assignments(&[assignment(REPLICA, 1), assignment(ReplicaId(2), 1)], NOW).unwrap();
+    assert!(!node.engine().has_uncommitted());
+    node.end_batch(NOW).unwrap();
+    assert_eq!(heard(&mut node).0, [(1, 0)]);
 }
 
 /// An older gateway names no replicas.
