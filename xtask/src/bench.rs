@@ -2,8 +2,10 @@
 
 use crate::checks::report;
 use crate::workspace::{self, cargo};
-use crate::{PassedOn, tools};
+use crate::{PassedOn, medians, tools};
 use clap::Subcommand;
+use std::num::NonZeroU8;
+use std::process::{Command, Stdio};
 
 #[derive(Subcommand)]
 pub(crate) enum Benchmark {
@@ -15,6 +17,8 @@ pub(crate) enum Benchmark {
     Cloud(PassedOn),
     /// How long a large disk takes to open, on a cloud disk; needs root
     Start(PassedOn),
+    /// A volume's life at two sizes; takes two thirds of the free space
+    Size(PassedOn),
     /// How long clients wait when something fails
     #[command(alias = "kill")]
     Faults(PassedOn),
@@ -48,7 +52,14 @@ pub(crate) enum Benchmark {
 
 impl Benchmark {
     /// Returns `true` if it succeeded.
-    pub(crate) fn run(&self) -> bool {
+    pub(crate) fn run(&self, runs: NonZeroU8) -> bool {
+        let measure = |name: &str, options: &[&str]| {
+            let mut command = cargo(&["bench", "--quiet", "--package", "benches", "--bench", name, "--"]);
+            report(name, || repeat(command.args(options), runs))
+        };
+        let measure_with_tools = |name: &str, options: &PassedOn| {
+            report("tools", tools::for_benchmarks) && build_program() && measure(name, &options.words())
+        };
         match self {
             Self::Database(options) => {
                 report("PostgreSQL", tools::for_postgres)
@@ -75,6 +86,7 @@ impl Benchmark {
                     && measure("console", &[&[scale.as_str()], &options.words()[..]].concat())
             }
             Self::Start(options) => measure("start", &options.words()),
+            Self::Size(options) => build_program() && measure("size", &options.words()),
             Self::Micro => measure("micro", &[]),
             Self::Disk(options) => measure("disk", &options.words()),
             Self::Nbd(options) => measure_with_tools("nbd", options),
@@ -93,22 +105,20 @@ impl Benchmark {
                     && measure("backups", &options.words())
             }
             Self::Steady(options) => measure_with_tools("steady", options),
-            Self::Scale { nodes } => report("scale", || nodes.iter().copied().try_for_each(scale)),
+            Self::Scale { nodes } => {
+                report("scale", || nodes.iter().try_for_each(|nodes| scale(*nodes, runs)))
+            }
         }
     }
 }
 
 /// Runs the benchmarks that take only minutes and need no root, until one fails.
-pub(crate) fn run_all() -> bool {
+pub(crate) fn run_all(runs: NonZeroU8) -> bool {
     use Benchmark::{Backups, Disk, Faults, Iscsi, Limits, Micro, Nbd, Relay};
-    Micro.run()
+    Micro.run(runs)
         && [Disk, Faults, Nbd, Iscsi, Limits, Relay, Backups]
             .iter()
-            .all(|benchmark| benchmark(PassedOn::default()).run())
-}
-
-fn measure_with_tools(name: &str, options: &PassedOn) -> bool {
-    report("tools", tools::for_benchmarks) && build_program() && measure(name, &options.words())
+            .all(|benchmark| benchmark(PassedOn::default()).run(runs))
 }
 
 /// `QUOIN_BINARY` may name a program that is already built.
@@ -119,13 +129,19 @@ fn build_program() -> bool {
         })
 }
 
-fn measure(name: &str, options: &[&str]) -> bool {
-    let mut command = cargo(&["bench", "--quiet", "--package", "benches", "--bench", name, "--"]);
-    report(name, || workspace::run(command.args(options)))
+fn scale(nodes: u32, runs: NonZeroU8) -> Result<(), String> {
+    let mut command = cargo(&["run", "--quiet", "--release", "--package", "quoin-fleet", "--"]);
+    repeat(command.arg(nodes.to_string()), runs)
 }
 
-fn scale(nodes: u32) -> Result<(), String> {
-    workspace::run(
-        cargo(&["run", "--quiet", "--release", "--package", "quoin-fleet", "--"]).arg(nodes.to_string()),
-    )
+fn repeat(command: &mut Command, runs: NonZeroU8) -> Result<(), String> {
+    if runs.get() == 1 {
+        return workspace::run(command);
+    }
+    command.stderr(Stdio::inherit());
+    let run = |_| workspace::output(command).inspect(|output| println!("{output}"));
+    let outputs: Vec<String> = (0..runs.get()).map(run).collect::<Result<_, _>>()?;
+    let combined = medians::combine(&outputs).ok_or("the runs have printed different lines")?;
+    println!("The medians and ranges of {runs} runs:\n\n{combined}");
+    Ok(())
 }

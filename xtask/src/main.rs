@@ -8,6 +8,7 @@ mod clock;
 mod history;
 mod image;
 mod lint;
+mod medians;
 mod mutants;
 mod package;
 mod release;
@@ -24,6 +25,7 @@ use checks::{Group, Selection, report};
 use clap::{Args, Parser, Subcommand};
 use package::Build;
 use released::Release;
+use std::num::NonZeroU8;
 use std::process::ExitCode;
 
 /// Builds, checks and measures Quoin
@@ -82,6 +84,9 @@ enum Task {
     },
     /// Run one benchmark, or all those that take only minutes and need no root
     Bench {
+        /// Run it this often, and end with the median and the range of each figure
+        #[arg(long, default_value = "1")]
+        runs: NonZeroU8,
         #[command(subcommand)]
         benchmark: Option<bench::Benchmark>,
     },
@@ -194,7 +199,9 @@ fn main() -> ExitCode {
             let releases = version.as_ref().map_or(&released::ALL[..], std::slice::from_ref);
             report("build of the releases", || released::build(releases))
         }
-        Task::Bench { benchmark } => benchmark.map_or_else(bench::run_all, |benchmark| benchmark.run()),
+        Task::Bench { runs, benchmark } => {
+            benchmark.map_or_else(|| bench::run_all(runs), |benchmark| benchmark.run(runs))
+        }
         Task::History(History::Check { file }) => report("history", || history::check(&file)),
         Task::Mutants { canaries: true, .. } => report("canaries", mutants::canaries),
         Task::Mutants { only, seeds, .. } => report("mutants", || mutants::run(only.as_deref(), seeds)),
