@@ -27,8 +27,6 @@ pub(super) fn start(seed: u64, minutes: u64) -> Result<(), String> {
     let binary = std::env::var_os("QUOIN_BINARY").unwrap_or_else(|| workspace::built("quoin").into());
     let mut command = Command::new(workspace::root().join("xtask/scripts/own-network.sh"));
     command.arg(workspace::built("endurance")).env("QUOIN_BINARY", binary);
-    // One used byte keeps a whole huge page resident, so a heap of constant size would seem to grow for many rounds.
-    command.env("MIMALLOC_ALLOW_THP", "0");
     command.arg(format!("--seed={seed}")).arg(format!("--minutes={minutes}")).arg("--logs").arg(&logs);
     workspace::run(&mut command)
         .map_err(|reason| format!("{line}\n  {reason}; the logs are in {}", logs.display()))?;
