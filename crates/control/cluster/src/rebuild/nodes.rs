@@ -9,7 +9,7 @@ use crate::policy::Policy;
 use crate::rules;
 use crate::security::Security;
 use crate::state::State;
-use quoin_api::v1::{FoundReplica, Inventory, Roster};
+use quoin_api::v1::{Catalog, FoundReplica, Inventory, Roster};
 use quoin_types::{ClusterId, DiskId, NodeId};
 
 /// No number gets this high by itself, and adding to it cannot overflow.
@@ -98,5 +98,12 @@ fn read(inventory: &Inventory) -> Option<(ClusterId, Node)> {
         ..Node::default()
     };
     let cluster = ClusterId::from_slice(&inventory.cluster_id)?;
-    inventory.replicas.iter().all(is_possible).then_some((cluster, node))
+    (inventory.replicas.iter().all(is_possible) && inventory.catalog.iter().all(can_count_on_from))
+        .then_some((cluster, node))
+}
+
+/// Whether the state's revision and ids can continue after those of a catalog.
+fn can_count_on_from(catalog: &Catalog) -> bool {
+    let restores = catalog.descriptions().flat_map(|(_, volume)| &volume.restores).map(|restore| &restore.id);
+    restores.chain(&catalog.deleted).chain([&catalog.revision]).all(|number| *number < NUMBER_MAX)
 }

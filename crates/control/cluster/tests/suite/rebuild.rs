@@ -220,6 +220,8 @@ fn disks_that_do_not_belong_together_are_refused() {
         Unfit::Retired(name(3))
     );
     assert_eq!(refused(|disks| disks[0].replicas[0].segment = u32::MAX), Unfit::Invalid(name(1)));
+    assert_eq!(refused(|disks| newest(&mut disks[0]).deleted.push(u64::MAX)), Unfit::Invalid(name(1)));
+    assert_eq!(refused(|disks| newest(&mut disks[0]).revision = u64::MAX), Unfit::Invalid(name(1)));
 }
 
 #[test]
