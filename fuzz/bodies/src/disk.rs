@@ -1,19 +1,33 @@
-//! The targets for the disk format. The first byte of each input selects the disk to edit, and whether checksums are
-//! corrected afterwards. So the code behind a right and a wrong checksum is reached.
+//! The targets for the disk format. The first byte of each input selects the disk to edit, how it is started, and
+//! whether checksums are corrected afterwards. So the code behind a right and a wrong checksum is reached.
 
 use crate::edits::{damage, forge};
-use crate::exercise::exercise;
+use crate::exercise::{Start, exercise};
 use crate::layout;
 use crate::source::Source;
-use crate::template::{Template, template};
+use crate::template::{Kind, Template, template};
 use quoin_disk::MemDir;
 
 /// A disk to edit, the mode (an odd one leaves checksums wrong), and the rest of the input.
 fn begin(input: &[u8]) -> Option<(&'static Template, MemDir, u8, Source<'_>)> {
     let mut source = Source(input);
     let mode = source.u8()?;
-    let template = template(mode & 128 != 0, mode & 1 != 0);
+    let kind = match mode >> 6 {
+        0 | 1 => Kind::OldestFormat,
+        2 => Kind::NewestFormat,
+        _ => Kind::WithLosses,
+    };
+    let template = template(kind, mode & 1 != 0);
     Some((template, template.image.process_crash(), mode >> 1, source))
+}
+
+fn start_of(input: &[u8]) -> Start {
+    if input[0] & 32 == 0 { Start::AllMaps } else { from_summary(input) }
+}
+
+/// The first byte has no bit left for this choice.
+fn from_summary(input: &[u8]) -> Start {
+    if input.len() % 2 == 1 { Start::SurveyFirst } else { Start::SurveyLast }
 }
 
 /// Any bytes as the superblock and the record of starts, either as they are or combined with the valid ones by XOR.
@@ -38,7 +52,7 @@ pub(crate) fn superblock(input: &[u8]) {
         }
         layout::replace(&image, name, &content);
     }
-    exercise(&image, None);
+    exercise(&image, start_of(input), None);
 }
 
 /// Edits of the checkpoints, or any bytes instead of one.
@@ -57,7 +71,7 @@ pub(crate) fn checkpoint(input: &[u8]) {
             layout::replace(&image, name, &content);
         }
     }
-    exercise(&image, None);
+    exercise(&image, start_of(input), None);
 }
 
 /// Edits of the journal's files.
@@ -67,7 +81,7 @@ pub(crate) fn journal(input: &[u8]) {
     if mode & 1 == 0 {
         layout::repair_journal(&image);
     }
-    exercise(&image, None);
+    exercise(&image, start_of(input), None);
 }
 
 /// Edits of the extent maps, including those of layers.
@@ -88,7 +102,21 @@ pub(crate) fn map(input: &[u8]) {
             }
         }
     }
-    exercise(&image, None);
+    exercise(&image, start_of(input), None);
+}
+
+/// Edits of the summary of the maps.
+pub(crate) fn summary(input: &[u8]) {
+    let Some((_, image, mode, mut source)) = begin(input) else { return };
+    forge(&image, |name| name.starts_with("summary."), &mut source);
+    if mode & 1 == 0 {
+        for name in ["summary.0", "summary.1"] {
+            let mut content = layout::read(&image, name);
+            layout::repair_summary(&mut content);
+            layout::replace(&image, name, &content);
+        }
+    }
+    exercise(&image, from_summary(input), None);
 }
 
 /// Damage to all files, as by failing disks. Checksums are not corrected, so no data may be served that was never
@@ -96,5 +124,5 @@ pub(crate) fn map(input: &[u8]) {
 pub(crate) fn disk_open(input: &[u8]) {
     let Some((template, image, _, mut source)) = begin(input) else { return };
     damage(&image, template, &mut source);
-    exercise(&image, Some(&template.history));
+    exercise(&image, start_of(input), Some(&template.history));
 }

@@ -1,6 +1,6 @@
 //! Uses an edited disk: checks and dumps it, opens it, reads everything, writes, shuts it down, and opens it again.
 
-use crate::template::{History, checkpoint, open, write};
+use crate::template::{History, checkpoint, open, open_from_summary, write};
 use quoin_disk::{Dir, MemDir};
 use quoin_store::{Engine, Error, ExtentOutcome, ReadOutcome, Scrub, View, check, dump};
 use quoin_types::{BLOCK_BYTES, ExtentIndex, ReplicaId, Seq};
@@ -12,6 +12,15 @@ const BLOCKS_MAX: u64 = 128;
 /// A dump with more bytes than this would never end.
 const DUMP_BYTES_MAX: usize = 4 << 20;
 
+/// How a disk is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    AllMaps,
+    /// From its summary. The survey compares that with the maps before the disk is used, or afterwards (E10).
+    SurveyFirst,
+    SurveyLast,
+}
+
 /// Checks these promises, whatever was done to the disk:
 ///
 /// - nothing panics or uses unlimited memory;
@@ -22,12 +31,13 @@ const DUMP_BYTES_MAX: usize = 4 << 20;
 ///
 /// - a disk without problems in the offline check can be read completely;
 /// - no block ever has content that is not in the history.
-pub(crate) fn exercise(image: &MemDir, history: Option<&History>) {
+pub(crate) fn exercise(image: &MemDir, start: Start, history: Option<&History>) {
     let dir: Arc<dyn Dir> = Arc::new(image.clone());
     let is_well = check(&dir, &mut |_| ()).is_ok_and(|report| report.problems.is_empty());
     let mut text = Bounded(0);
     let dumped = dump(&dir, &mut text);
     assert!(text.0 < DUMP_BYTES_MAX, "the dump has no end: {dumped:?}");
+    let open = if start == Start::AllMaps { open } else { open_from_summary };
     let mut engine = match open(image) {
         Ok(engine) => engine,
         // The check does not know to which cluster the disk belongs.
@@ -37,6 +47,11 @@ pub(crate) fn exercise(image: &MemDir, history: Option<&History>) {
             return;
         }
     };
+    if start == Start::SurveyFirst && survey(&mut engine).is_err() {
+        // The node ends, and its next start reads all maps.
+        drop(engine);
+        return exercise(image, Start::AllMaps, history);
+    }
     let is_forged = history.is_none();
     let is_well = is_well && !is_forged;
     let mut history = history.cloned();
@@ -44,6 +59,10 @@ pub(crate) fn exercise(image: &MemDir, history: Option<&History>) {
     scrub(&mut engine, is_well);
     let written = write_some(&mut engine, history.get_or_insert_default());
     assert!(written.is_ok() || !is_well, "an undamaged disk cannot be written: {written:?}");
+    if survey(&mut engine).is_err() {
+        drop(engine);
+        return exercise(image, Start::AllMaps, history.as_ref().filter(|_| !is_forged));
+    }
     if engine.shutdown().is_err() {
         assert!(!is_well, "an undamaged disk cannot be shut down");
         return;
@@ -58,6 +77,13 @@ pub(crate) fn exercise(image: &MemDir, history: Option<&History>) {
         let data = read(&mut engine, replica, View::Live, block, 1).expect("what was just written");
         assert!(data.chunks(8).all(|word| word == value.to_le_bytes()), "the block has other content");
     }
+}
+
+fn survey(engine: &mut Engine) -> Result<(), Error> {
+    while engine.has_survey_step() {
+        engine.survey()?;
+    }
+    Ok(())
 }
 
 struct Bounded(usize);
@@ -102,6 +128,8 @@ fn read_all(engine: &mut Engine, is_well: bool, history: Option<&History>) {
             let outcome = engine.finish_extent(plan);
             assert!(!is_well || matches!(outcome, Ok(ExtentOutcome::Data(_) | ExtentOutcome::Retry(_))));
         }
+        let job = engine.start_scrub_of(replica, view, 0..8);
+        assert!(job.is_ok_and(|job| engine.finish_scrub(job).damaged.is_empty()) || !is_well);
         let changed = engine.changed_since(replica, view, Seq(1), ExtentIndex(0), 1000);
         assert!(changed.is_ok_and(|changed| changed.len() <= 1000));
         let _ = engine.count_changed_since(replica, view, Seq::ZERO);

@@ -14,6 +14,9 @@ const CHECKPOINT_REPLICA: usize = 56;
 const CHECKPOINT_LAYER: usize = 32;
 const MAP_HEADER: usize = 40;
 const ENTRY: usize = 96;
+const SUMMARY_HEADER: usize = 48;
+/// The size of each kind of item in a summary.
+const SUMMARY_ITEMS: [usize; 4] = [68, 16, 20, 52];
 const EXTENTS: u8 = 4;
 const FOLD: u8 = 8;
 /// The number of entries in a layer's chunk.
@@ -75,6 +78,32 @@ pub(crate) fn repair_checkpoint(content: &mut [u8]) {
     if (CHECKPOINT_HEADER..=content.len()).contains(&length) {
         seal(&mut content[..length], DISK.as_bytes());
     }
+}
+
+/// Corrects the checksums of a summary's mark and frames.
+pub(crate) fn repair_summary(content: &mut [u8]) {
+    if content.len() >= 12 {
+        let checksum = crc(&[DISK.as_bytes(), &content[..8]]);
+        put32(content, 8, checksum);
+    }
+    for [start, .., end] in summary_frames(content) {
+        if let Some(frame) = content.get_mut(start..end.next_multiple_of(PAGE)) {
+            seal(frame, DISK.as_bytes());
+        }
+    }
+}
+
+/// For each frame: where it begins, where the items of each kind begin, and where those end.
+fn summary_frames(content: &[u8]) -> Vec<[usize; 6]> {
+    let starts = (PAGE..content.len()).step_by(PAGE).filter(|at| content[*at..].starts_with(b"QUOINSUM"));
+    let frame = |start| {
+        let mut parts = [start, start + SUMMARY_HEADER, 0, 0, 0, 0];
+        for (kind, bytes) in SUMMARY_ITEMS.into_iter().enumerate() {
+            parts[kind + 2] = parts[kind + 1] + get32(content, start + 32 + 4 * kind) * bytes;
+        }
+        parts
+    };
+    starts.map(frame).collect()
 }
 
 /// Corrects the checksums of a map's header and entries.
@@ -262,6 +291,8 @@ pub(crate) fn anchors(name: &str, content: &[u8]) -> Vec<usize> {
             .filter(|(_, entry)| entry.len() == ENTRY && (get64(entry, 8) != 0 || entry[82] != 1));
         found.extend(used.map(|(extent, _)| PAGE + extent * ENTRY));
         found.push(PAGE + 6 * ENTRY);
+    } else if name.starts_with("summary.") {
+        found.extend(summary_frames(content).into_iter().flatten());
     } else if name.starts_with("checkpoint.") {
         for at in replicas(content) {
             found.extend([at, at + CHECKPOINT_REPLICA + get32(content, at + 52) * 8]);

@@ -8,22 +8,28 @@
 mod backup;
 mod disk;
 mod edits;
+mod encodings;
 mod exercise;
 mod frames;
 mod identity;
 mod iscsi_login;
 mod iscsi_session;
 mod layout;
+mod managers;
+mod messages;
 mod nbd;
+mod nbd_client;
+mod node_state;
 mod scsi;
 mod source;
 mod template;
+mod texts;
 
 /// A fuzz target.
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of the files in `/fuzz/fuzz_targets` and of the directories in `/fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 15] = [
+pub const TARGETS: [(&str, Body); 23] = [
     ("superblock", disk::superblock),
     ("checkpoint", disk::checkpoint),
     ("journal", disk::journal),
@@ -39,6 +45,14 @@ pub const TARGETS: [(&str, Body); 15] = [
     ("backup_damage", backup::damage),
     ("credentials", identity::credentials),
     ("tls_handshake", identity::handshake),
+    ("summary", disk::summary),
+    ("node_state", node_state::node_state),
+    ("nbd_client", nbd_client::client),
+    ("inventories", managers::inventories),
+    ("manager_state", managers::state),
+    ("manager_command", managers::command),
+    ("texts", texts::texts),
+    ("encodings", encodings::encodings),
 ];
 
 /// Runs one target on one input.

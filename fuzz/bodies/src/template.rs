@@ -2,15 +2,19 @@
 
 use bytes::Bytes;
 use quoin_disk::{Dir, MemDir};
-use quoin_store::{DiskFormat, Engine, Error, Identity, Options};
-use quoin_types::{BLOCK_BYTES, BootId, ClusterId, DiskId, EXTENT_BYTES, ReplicaId, Seq, SnapshotId};
+use quoin_store::{DiskFormat, Engine, Error, ExtentContent, Identity, Options, View};
+use quoin_types::extent::{ExtentInfo, Loss};
+use quoin_types::{
+    BLOCK_BYTES, BootId, ClusterId, DiskId, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId, StartMark,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 pub(crate) const DISK: DiskId = DiskId([9; 16]);
-const BOOT: BootId = BootId([1; 16]);
-const CLUSTER: ClusterId = ClusterId([7; 16]);
+pub(crate) const BOOT: BootId = BootId([1; 16]);
+pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 const BLOCK: usize = BLOCK_BYTES as usize;
+const OPTIONS: Options = Options { journal_file_bytes: 32 << 10, journal_files: 5, reserve_bytes: 0 };
 
 /// All values that each block of each replica has ever had. Any block may also be zero.
 #[derive(Clone, Default)]
@@ -41,18 +45,30 @@ pub(crate) struct Template {
     pub(crate) history: History,
 }
 
-/// A disk with the oldest or the newest format. It was shut down, or it crashed with applied, unapplied and placed
-/// records in its journal.
-pub(crate) fn template(is_newest: bool, is_clean: bool) -> &'static Template {
-    static TEMPLATES: OnceLock<[[Template; 2]; 2]> = OnceLock::new();
-    let make_all =
-        || [DiskFormat::V2, DiskFormat::V5].map(|format| [make(format, false), make(format, true)]);
-    &TEMPLATES.get_or_init(make_all)[usize::from(is_newest)][usize::from(is_clean)]
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    OldestFormat,
+    NewestFormat,
+    /// The newest format, with lost blocks in a snapshot, in a map and in the journal.
+    WithLosses,
 }
 
+/// A disk that was shut down, or that crashed with applied, unapplied and placed records in its journal. In the newest
+/// format, it then also has a batch behind a gap (E4).
+pub(crate) fn template(kind: Kind, is_clean: bool) -> &'static Template {
+    static TEMPLATES: [[OnceLock<Template>; 2]; 3] = [const { [const { OnceLock::new() }; 2] }; 3];
+    TEMPLATES[kind as usize][usize::from(is_clean)].get_or_init(|| make(kind, is_clean))
+}
+
+/// Opens a disk by reading all its maps.
 pub(crate) fn open(image: &MemDir) -> Result<Engine, Error> {
-    let options = Options { journal_file_bytes: 32 << 10, journal_files: 5, reserve_bytes: 0 };
-    Engine::open(Arc::new(image.clone()), Some(CLUSTER), BOOT, options).map(|(engine, _)| engine)
+    Engine::open(Arc::new(image.clone()), Some(CLUSTER), BOOT, OPTIONS).map(|(engine, _)| engine)
+}
+
+/// Opens it from its summary, as a storage node does.
+pub(crate) fn open_from_summary(image: &MemDir) -> Result<Engine, Error> {
+    let unopened = Engine::look_at(Arc::new(image.clone()), Some(CLUSTER))?;
+    unopened.open(BOOT, OPTIONS, StartMark::default()).map(|(engine, _)| engine)
 }
 
 /// Blocks that are filled with these numbers, and their checksums.
@@ -95,19 +111,15 @@ pub(crate) fn checkpoint(engine: &mut Engine) -> Result<(), Error> {
     Ok(())
 }
 
-fn make(format: DiskFormat, is_clean: bool) -> Template {
+fn make(kind: Kind, is_clean: bool) -> Template {
     let image = MemDir::new();
     let mut history = History::default();
-    let earlier = fill(&image, &mut history, format, is_clean).expect("a disk in memory takes all this");
+    let earlier = fill(&image, &mut history, kind, is_clean).expect("a disk in memory takes all this");
     Template { image: image.process_crash(), earlier, history }
 }
 
-fn fill(
-    image: &MemDir,
-    history: &mut History,
-    format: DiskFormat,
-    is_clean: bool,
-) -> Result<Vec<MemDir>, Error> {
+fn fill(image: &MemDir, history: &mut History, kind: Kind, is_clean: bool) -> Result<Vec<MemDir>, Error> {
+    let format = if kind == Kind::OldestFormat { DiskFormat::V2 } else { DiskFormat::V5 };
     let [one, two, three] = [1, 2, 3].map(ReplicaId);
     let [early, late, gone] = [1, 2, 3].map(SnapshotId);
     let identity = Identity { cluster: CLUSTER, disk: DISK, capacity_bytes: 20 * EXTENT_BYTES };
@@ -124,6 +136,10 @@ fn fill(
     }
     assert_eq!(engine.disk_format(), format);
     write(&mut engine, history, three, 1, 0, &[7])?;
+    if kind == Kind::WithLosses {
+        lose_blocks(&mut engine, history, one, ExtentIndex(5))?;
+        engine.distrust(one, View::Live, ExtentIndex(2))?;
+    }
     engine.create_snapshot(one, early, Seq(10))?;
     write(&mut engine, history, one, 10, 9, &[1050])?;
     engine.create_snapshot(one, gone, Seq(10))?;
@@ -135,6 +151,9 @@ fn fill(
     engine.create_replica(two, 4 * EXTENT_BYTES, Bytes::new())?;
     let whole: Vec<u64> = (1000..1016).collect();
     write(&mut engine, history, two, 1, 16, &whole)?;
+    if kind == Kind::WithLosses {
+        lose_blocks(&mut engine, history, two, ExtentIndex(3))?;
+    }
     engine.drop_replica(three)?;
     settle(&mut engine)?;
     earlier.push(image.process_crash());
@@ -156,8 +175,39 @@ fn fill(
     engine.commit()?;
     if is_clean {
         engine.shutdown()?;
+    } else if kind != Kind::OldestFormat {
+        leave_gap(&mut engine, history, two)?;
     }
     // An outdated page of a layer may refer to a newer state of the extent, so anything ever written there may be read.
     earlier.iter().for_each(|image| drop(image.sync()));
     Ok(earlier)
+}
+
+/// Stores an extent of a peer that has its first block, and has lost the next two.
+fn lose_blocks(
+    engine: &mut Engine,
+    history: &mut History,
+    replica: ReplicaId,
+    extent: ExtentIndex,
+) -> Result<(), Error> {
+    let (sums, data) = blocks(&[1500, 1501, 1502]);
+    let mut checksums = [0; 16];
+    checksums[..3].copy_from_slice(&sums);
+    let info = ExtentInfo { version: Seq(1), zero_mask: !0b111, checksums, loss: Loss::of(0b110) };
+    history.add(replica, extent.first_block().0.into(), &[1500]);
+    engine.put_extent(replica, ExtentContent::new(extent, info, data.slice(..BLOCK)), 0).map(drop)
+}
+
+/// Of two batches that are written through at once, only the second arrives.
+fn leave_gap(engine: &mut Engine, history: &mut History, replica: ReplicaId) -> Result<(), Error> {
+    if let Some(job) = engine.start_sync() {
+        engine.finish_sync(job.run())?;
+    }
+    let mut jobs = Vec::new();
+    for seq in [4, 5] {
+        write(engine, history, replica, seq, 22, &[1600 + seq])?;
+        jobs.push(engine.submit_through()?.expect("batches may overlap").1);
+    }
+    drop(jobs.pop().map(|job| job.run()));
+    Ok(())
 }

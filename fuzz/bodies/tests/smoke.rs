@@ -147,6 +147,46 @@ fn tls_handshake() {
 }
 
 #[test]
+fn summary() {
+    smoke("summary", 600);
+}
+
+#[test]
+fn node_state() {
+    smoke("node_state", 2000);
+}
+
+#[test]
+fn nbd_client() {
+    smoke("nbd_client", 20_000);
+}
+
+#[test]
+fn inventories() {
+    smoke("inventories", 3000);
+}
+
+#[test]
+fn manager_state() {
+    smoke("manager_state", 3000);
+}
+
+#[test]
+fn manager_command() {
+    smoke("manager_command", 5000);
+}
+
+#[test]
+fn texts() {
+    smoke("texts", 5000);
+}
+
+#[test]
+fn encodings() {
+    smoke("encodings", 300);
+}
+
+#[test]
 fn each_target_has_a_program() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz_targets");
     for (target, _) in TARGETS {
