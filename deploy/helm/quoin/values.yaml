@@ -137,7 +137,7 @@ attach:
 node:
   # Loads the kernel module nbd from the machine's /lib/modules.
   loadModule: true
-  # The most volumes on one machine. 0: as many as its memory allows.
+  # The most volumes on one machine. 0: one for each 128 MiB of its memory, from 16 to 250. See docs/setup/sizing.md.
   volumesMax: 0
   # How many of these pods, and of the attach pods, an upgrade replaces at a time.
   maxUnavailable: 10%

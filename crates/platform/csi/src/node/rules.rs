@@ -15,7 +15,8 @@ const COMPARED: [(&str, &str); 4] =
     [("noexec", "exec"), ("nosuid", "suid"), ("nodev", "dev"), ("noatime", "atime")];
 /// Flags with which `mount` would do something other than mount the device.
 const FORBIDDEN: [&str; 7] = ["bind", "rbind", "move", "remount", "loop", "offset", "sizelimit"];
-/// The memory that a busy volume may need in the gateway and the daemon together.
+/// The memory that a busy volume may need in the gateway and the daemon together. One that stalls under large writes can
+/// hold more (`docs/setup/sizing.md`), but a higher figure would take volumes off the nodes of existing clusters.
 const VOLUME_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Checks a request's capability.
