@@ -210,10 +210,12 @@ fn a_bad_sector_under_a_map_is_repaired_from_the_other_copies() {
         let mut site = Site::start(filesystem, 3, "128MiB");
         let mut nbd = site.open();
         write(&mut nbd, 0..8, 5);
-        // Clients wait only for a majority.
+        // Clients wait only for a majority. A write uses space before it is accepted, and one that comes again after the
+        // restart would replace damaged entries without a repair.
         until("the first node to have all data", PATIENCE, || {
-            let used = site.roles.metric(NODE, "quoin_storage_node_used_bytes")?;
-            (used >= (8 * MIB) as f64).then_some(()).ok_or(used.to_string())
+            let bytes = |name| site.roles.metric(NODE, &format!("quoin_storage_node_{name}_bytes_total"));
+            let stored = bytes("write")? + bytes("resync_pulled")?;
+            (stored >= (8 * MIB) as f64).then_some(()).ok_or(stored.to_string())
         });
         site.restart(Signal::TERM, |site| {
             site.disk.remount();
