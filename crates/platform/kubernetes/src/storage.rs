@@ -1,5 +1,6 @@
 //! The operator's requests to the cluster managers.
 
+use futures_util::TryStreamExt;
 use quoin_api::v1::{
     self, Capacity, FenceReply, FenceRequest, Filesystem, ListGatewaysReply, ListGatewaysRequest, Publication,
 };
@@ -10,9 +11,8 @@ use quoin_csi::v1::VolumeHealth;
 use quoin_csi::{CLAIM_LABEL, VolumeHandle};
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
+use std::future::ready;
 use tonic::{Code, Result};
-
-const PAGE_VOLUMES: u32 = 200;
 
 /// The cluster managers, as far as the operator needs them.
 #[tonic::async_trait(?Send)]
@@ -145,13 +145,13 @@ impl Storage for Managers {
 
     async fn health(&self) -> Result<Vec<VolumeHealth>> {
         let query = v1::ListVolumesRequest { labels: vec![CLAIM_LABEL.to_owned()], ..Default::default() };
-        list(self, query, |volume| Some(quoin_csi::controller::health(&volume))).await
+        self.volumes(query).map_ok(|volume| quoin_csi::controller::health(&volume)).try_collect().await
     }
 
     async fn retained_volumes(&self) -> Result<Vec<v1::Volume>> {
         let query =
             v1::ListVolumesRequest { without_segments: true, with_retained: true, ..Default::default() };
-        list(self, query, |volume| volume.retained.then_some(volume)).await
+        self.volumes(query).try_filter(|volume| ready(volume.retained)).try_collect().await
     }
 
     async fn delete_snapshot(&self, volume: &str, name: &str) -> Result<()> {
@@ -160,24 +160,5 @@ impl Storage for Managers {
             Err(status) if status.code() == Code::NotFound => Ok(()),
             deleted => deleted.map(drop),
         }
-    }
-}
-
-/// Goes through volumes page by page, and keeps only what `keep` makes of them.
-async fn list<T>(
-    managers: &Managers,
-    mut query: v1::ListVolumesRequest,
-    keep: fn(v1::Volume) -> Option<T>,
-) -> Result<Vec<T>> {
-    let mut kept = Vec::new();
-    query.page_size = PAGE_VOLUMES;
-    loop {
-        let request = query.clone();
-        let page = quoin_rpc::ask!(managers, list_volumes, request).await?;
-        kept.extend(page.volumes.into_iter().filter_map(keep));
-        if page.next == 0 {
-            return Ok(kept);
-        }
-        query.after = page.next;
     }
 }

@@ -1,9 +1,10 @@
 //! Describes and lists volumes.
 
+use super::read_only;
 use super::source::Source;
-use super::{ask, read_only};
 use crate::v1::*;
 use crate::{HoldHandle, TOPOLOGY_ATTACH, VolumeHandle};
+use futures_util::TryStreamExt;
 use quoin_api::v1 as api;
 use quoin_rpc::Managers;
 use tonic::{Result, Status};
@@ -45,27 +46,16 @@ impl Page {
         query: api::ListVolumesRequest,
         entry: impl Fn(&api::Volume) -> Option<T>,
     ) -> Result<(Vec<T>, String)> {
-        let (mut entries, mut after) = (Vec::new(), self.after);
-        loop {
-            let page = ask!(
-                managers,
-                list_volumes,
-                api::ListVolumesRequest { page_size: u32::MAX, after, ..query.clone() }
-            )
-            .await?;
-            for volume in page.volumes.iter().filter(|volume| volume.state() != api::VolumeState::Deleting) {
-                match entry(volume) {
-                    Some(_) if entries.len() == self.size => {
-                        return Ok((entries, Self::token(volume.id - 1)));
-                    }
-                    found => entries.extend(found),
-                }
+        let mut volumes =
+            managers.volumes(api::ListVolumesRequest { page_size: u32::MAX, after: self.after, ..query });
+        let mut entries = Vec::new();
+        while let Some(volume) = volumes.try_next().await? {
+            match Some(&volume).filter(|one| one.state() != api::VolumeState::Deleting).and_then(&entry) {
+                Some(_) if entries.len() == self.size => return Ok((entries, Self::token(volume.id - 1))),
+                found => entries.extend(found),
             }
-            if page.next == 0 {
-                return Ok((entries, String::new()));
-            }
-            after = page.next;
         }
+        Ok((entries, String::new()))
     }
 }
 
