@@ -26,6 +26,12 @@ pub(crate) fn common_backups<'a>(members: &[&'a [Backup]]) -> Option<Vec<&'a Bac
     })
 }
 
+/// The sound backup of this instant.
+pub(crate) fn backup_at(backups: &[Backup], instant: u64) -> Option<&Backup> {
+    let is_at = |one: &Backup| one.about.group.as_ref().is_some_and(|group| group.id == instant);
+    backups.iter().rfind(|one| is_at(one) && !one.is_damaged)
+}
+
 /// One backup that each standby has completely.
 pub(crate) fn common_points<'a>(members: &[&'a StandbyStatus]) -> Option<Vec<&'a StandbyPoint>> {
     common(members, |status: &'a StandbyStatus| {

@@ -7,12 +7,12 @@ pub use rehearsal::{AT_ONCE, Rehearsed, rehearse};
 pub(crate) use rivals::survivors;
 
 use crate::claims::claim_name;
-use crate::groups::{SETBACK_MS_MAX, common_backups};
+use crate::groups::{SETBACK_MS_MAX, backup_at, common_backups};
 use crate::listing::LIST_HINT;
 use crate::returning::RETURNS_LABEL;
 use crate::{NAMESPACE_LABEL, Obstacle, Question};
 use quoin_api::v1::{Volume, VolumeState};
-use quoin_backup::{Backup, Series};
+use quoin_backup::{Backup, Group, Series};
 use quoin_cluster::Labels;
 use quoin_diagnosis::states::time;
 use quoin_mover::current::{Contender, RESTORED_FROM};
@@ -92,7 +92,7 @@ pub fn restored_from(series: Series, backup: &Backup) -> (String, String) {
 }
 
 /// The series and the backup that this label names.
-fn origin_of(volume: &Volume) -> Option<(Series, &str)> {
+pub(crate) fn origin_of(volume: &Volume) -> Option<(Series, &str)> {
     let (series, backup) = volume.labels.get(RESTORED_FROM)?.split_once('/')?;
     Some((series.parse().ok()?, backup))
 }
@@ -293,13 +293,15 @@ fn left_out(other: &Candidate<'_>, chosen: &Candidate<'_>, cluster: ClusterId) -
     Some(format!("{} is left out: {why}", other.title()))
 }
 
-/// A policy's group has the members of its last run. A volume that is in several stays with the one that ran last.
+/// A policy's group has the members of its last run. A volume that is in several stays with the one that ran last. If they
+/// share no instant, the group may go back to one from before some of them joined, and those get none.
 pub(crate) fn instants<'a>(all: &[Candidate<'a>], wish: &Wish, warnings: &mut Vec<String>) -> Instants<'a> {
     let backups = all.iter().flat_map(|one| &one.listed.backups);
     let mut runs: Vec<_> = backups.filter_map(|one| Some((&one.about, one.about.group.as_ref()?))).collect();
     runs.sort_by_key(|(about, group)| Reverse((about.created_unix_ms, group.id)));
+    runs.dedup_by_key(|(_, group)| group.id);
     let (mut instants, mut policies) = (Instants::new(), BTreeSet::new());
-    for (about, group) in runs.into_iter().filter(|(about, _)| policies.insert(about.policy.clone())) {
+    for (about, group) in runs.iter().filter(|(about, _)| policies.insert(about.policy.clone())) {
         let has_run = |one: &&Candidate<'a>| {
             let is_of_run =
                 |backup: &Backup| backup.about.group.is_some() && backup.about.policy == about.policy;
@@ -317,10 +319,20 @@ pub(crate) fn instants<'a>(all: &[Candidate<'a>], wish: &Wish, warnings: &mut Ve
             let Some(name) = one.restored() else { return backups };
             backups.iter().rfind(|backup| backup.about.name == name).map_or(&[], std::slice::from_ref)
         };
-        let together = common_backups(&Vec::from_iter(members.iter().map(usable)));
-        for (place, one) in members.iter().enumerate() {
-            instants.insert(one.id(), together.as_ref().map(|backups| backups[place]));
-        }
+        let of_run = |run: &Group| {
+            let bound =
+                members.iter().filter(|one| run.volumes.contains(&one.id()) || one.restored().is_some());
+            let found = bound.map(|one| Some((one.id(), backup_at(usable(one), run.id)?)));
+            found.collect::<Option<BTreeMap<_, _>>>().filter(|found| !found.is_empty())
+        };
+        let together = match common_backups(&Vec::from_iter(members.iter().map(usable))) {
+            Some(backups) => members.iter().map(|one| one.id()).zip(backups).collect(),
+            None => {
+                let mut own = runs.iter().filter(|(other, _)| other.policy == about.policy);
+                own.find_map(|(_, run)| of_run(run)).unwrap_or_default()
+            }
+        };
+        instants.extend(members.iter().map(|one| (one.id(), together.get(&one.id()).copied())));
     }
     instants
 }

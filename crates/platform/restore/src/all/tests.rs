@@ -105,6 +105,18 @@ fn a_group_gets_the_newest_instant_that_all_its_members_have_even_in_other_names
 }
 
 #[test]
+fn a_volume_that_has_just_joined_does_not_keep_its_group_from_going_back() {
+    let (before, with_it) = ((10, &[1, 2][..]), (20, &[1, 2, 3][..]));
+    // The cluster was lost before the second had uploaded the last run.
+    let listed = [series(1, &[before, with_it]), series(2, &[before]), series(3, &[with_it])];
+    let steps_with = |volumes: &[Volume]| steps(&listed, volumes, &Wish::default());
+    assert_eq!(steps_with(&[]), ["v1@10", "v2@10", "refuse v3"]);
+    assert_eq!(steps_with(&[volume(1, "v1", "1/10")]), ["keep v1@10", "v2@10", "refuse v3"]);
+    assert_eq!(steps_with(&[volume(1, "v1", "1/20")]), ["keep v1@20", "refuse v2", "refuse v3"]);
+    assert_eq!(steps_with(&[volume(1, "v3", "3/20")]), ["refuse v1", "refuse v2", "keep v3@20"]);
+}
+
+#[test]
 fn a_group_that_has_long_stopped_running_is_only_used_on_request() {
     let later = 11 + SETBACK_MS_MAX;
     let listed = [series(1, &[(10, &[1, 2]), (later, &[])]), series(2, &[(10, &[1, 2])])];
