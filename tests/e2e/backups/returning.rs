@@ -16,6 +16,7 @@ use std::{fs, thread};
 use tonic::{Code, Result};
 
 const CLASS: [(&str, &str); 2] = [("restoreFrom", "local"), ("site", "production")];
+const RESTORED_FROM: &str = "quoin.io/restored-from";
 
 fn returning(name: &str, claim: &str) -> CreateVolumeRequest {
     claim_request(name, claim, &CLASS)
@@ -271,10 +272,6 @@ fn the_claims_of_a_group_return_to_one_instant_whether_together_or_later() {
     let first_packs = objects(&dev, "data");
     back_up_all(2, &mut content.clone());
     run(&dev, "policy delete rare");
-    // It has no first instant, which would keep the others from going back.
-    let series = run(&dev, "backup list old-2")["backups"][0]["series"].take();
-    run(&dev, "volume delete old-2");
-    run(&dev, &format!("backup delete --series {} --yes", series.as_str().unwrap()));
     drop(plugin);
     lose_cluster(&mut dev);
 
@@ -292,5 +289,16 @@ fn the_claims_of_a_group_return_to_one_instant_whether_together_or_later() {
     };
     thread::scope(|scope| CLAIMS[..2].iter().for_each(|claim| drop(scope.spawn(|| come_back(claim)))));
     lost.iter().for_each(|(bytes, pack)| fs::write(pack, bytes).unwrap());
+
+    // Another controller chooses for it at the same time as the first, so it misses the others. Its answer is lost.
+    let hidden = ["new-data", "new-log"].map(|volume| {
+        let label = run(&dev, &format!("volume show {volume}"))["labels"][RESTORED_FROM].take();
+        run(&dev, &format!("volume set {volume} --remove-label {RESTORED_FROM}"));
+        format!("volume set {volume} --label {RESTORED_FROM}={}", label.as_str().unwrap())
+    });
+    let instant = |volume| origin(&dev, volume).split('/').nth(3).unwrap().to_owned();
+    until_provisioned(&plugin, &request("new", CLAIMS[2]));
+    assert_ne!(instant("new-late"), instant("new-data"));
+    hidden.iter().for_each(|command| drop(run(&dev, command)));
     come_back(CLAIMS[2]);
 }

@@ -1,7 +1,7 @@
 //! Has the managers create a volume: an empty one, a clone, or one that is restored from a backup.
 
 use super::parameters::sizes;
-use super::source::{Origin, Source};
+use super::source::{Contents, Source};
 use super::{ask, capacity, refused_with};
 use crate::v1::CapacityRange;
 use quoin_api::v1 as api;
@@ -23,7 +23,7 @@ impl Order<'_> {
     }
 
     /// Creates it with further labels. `from` is where its data comes from, and the size of that.
-    pub(super) async fn create(&self, labels: Labels, from: Option<(Origin, u64)>) -> Result<api::Volume> {
+    pub(super) async fn create(&self, labels: Labels, from: Option<(Contents, u64)>) -> Result<api::Volume> {
         let (managers, mut wanted) = (self.managers, self.wanted.clone());
         wanted.labels.extend(labels);
         if let Some((_, source_bytes)) = from {
@@ -40,10 +40,10 @@ impl Order<'_> {
             return Err(Status::resource_exhausted(why));
         }
         let created = match from {
-            Some((Origin::Restore(backup), _)) => {
+            Some((Contents::Restore(backup), _)) => {
                 ask!(managers, restore_volume, restoring(wanted, backup)).await
             }
-            Some((Origin::Clone { from, flatten }, _)) => {
+            Some((Contents::Clone { from, flatten }, _)) => {
                 // A class names its key for all its claims, and their clones must stay thin.
                 let request = api::CloneVolumeRequest {
                     volume: Some(wanted),

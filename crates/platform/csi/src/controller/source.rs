@@ -19,7 +19,7 @@ pub(super) enum Source {
 }
 
 /// A source as the managers name it.
-pub(super) enum Origin {
+pub(super) enum Contents {
     Clone { from: api::SnapshotRef, flatten: bool },
     Restore(api::BackupRef),
 }
@@ -57,13 +57,13 @@ impl Source {
     }
 
     /// What the managers are to clone or restore, and its size. `NOT_FOUND` if it is deleted.
-    pub(super) async fn find(&self, managers: &Managers, flatten: bool) -> Result<(Origin, u64)> {
+    pub(super) async fn find(&self, managers: &Managers, flatten: bool) -> Result<(Contents, u64)> {
         let of_volume =
             |handle: VolumeHandle| api::SnapshotRef { volume: Some(handle.into()), ..Default::default() };
         let (snapshot, size_bytes) = match self {
             Self::Backup(handle) => {
                 let (backup, size_bytes) = backups::source(managers, handle).await?;
-                return Ok((Origin::Restore(backup), size_bytes));
+                return Ok((Contents::Restore(backup), size_bytes));
             }
             Self::Snapshot(handle) => ((*handle).into(), handle.get(managers).await?.size_bytes),
             Self::Claim(Claim::Volume(handle)) => {
@@ -73,7 +73,7 @@ impl Source {
                 (hold.snapshot.into(), hold.get(managers).await?.size_bytes)
             }
         };
-        Ok((Origin::Clone { from: snapshot, flatten }, size_bytes))
+        Ok((Contents::Clone { from: snapshot, flatten }, size_bytes))
     }
 }
 

@@ -82,6 +82,9 @@ pub(super) async fn create(
             volume.name
         )));
     }
+    if let (None, Some(claim)) = (&source, &claim) {
+        returns.confirm(&managers, claim, &volume).await?;
+    }
     let deadline = Deadline::start();
     while volume.state() != api::VolumeState::Ready {
         deadline.pause("storage nodes have not created all copies yet").await?;

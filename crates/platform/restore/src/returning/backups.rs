@@ -32,7 +32,7 @@ pub struct Chosen<'a> {
     pub warnings: Vec<String>,
 }
 
-fn all_of(listed: &Listed) -> impl DoubleEndedIterator<Item = &Backup> {
+pub(super) fn all_of(listed: &Listed) -> impl DoubleEndedIterator<Item = &Backup> {
     listed.backups.iter().chain(&listed.unconfirmed)
 }
 

@@ -5,9 +5,11 @@
 
 mod backups;
 mod labels;
+mod race;
 
 pub use backups::{Backups, Chosen};
 pub use labels::{Origin, RETURNS_LABEL, SITE_LABEL, deletion_snapshot_name, is_deletion_snapshot};
+pub use race::Race;
 
 use crate::claim_record::VOLUME_MODE;
 use crate::{CLAIM_LABEL, ClaimRecord, NAMESPACE_LABEL, Obstacle, Question};

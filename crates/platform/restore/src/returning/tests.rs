@@ -241,6 +241,33 @@ fn the_first_member_of_a_group_fixes_an_instant_that_is_whole_for_all() {
 }
 
 #[test]
+fn of_the_members_that_choose_an_instant_at_once_the_first_to_be_created_wins() {
+    const GROUP: &[u64] = &[1, 2, 3];
+    let mut listed = Vec::from_iter((1..=3).map(|id| series(id, &[(10, GROUP), (20, GROUP)])));
+    listed.extend([series(4, &[(15, &[4, 5])]), series(6, &[(30, &[1, 2, 3, 6])])]);
+    let chose = |id: u64, place: usize, backup: usize, seen: &[Volume]| {
+        let origin = Origin::Nothing { repository: String::new() }.to_label();
+        let from = restored_from(listed[place].series, &listed[place].backups[backup]);
+        Volume { id, labels: [origin, from, Race::label(seen)].into(), ..Volume::default() }
+    };
+    let winners = |all: &[Volume], listed: &[Listed]| -> Result<Vec<Option<u64>>, Question> {
+        let races = all.iter().map(|one| Race::of(one).unwrap());
+        races.map(|race| Ok(race.lost_to(&race.rivals(all), listed)?.map(|winner| winner.id))).collect()
+    };
+    let all = [chose(1, 3, 0, &[]), chose(2, 0, 0, &[]), chose(3, 1, 1, &[]), chose(4, 2, 0, &[])];
+    assert_eq!(winners(&all, &listed).unwrap(), [None, None, Some(2), None], "1 is of another group");
+    assert!(winners(&all[1..3], &listed[1..]).is_err());
+    assert!(Race::of(&all[2]).unwrap().lost_to(&[&all[1]], &listed[1..]).is_err());
+    let joined = [chose(1, 4, 0, &[]), chose(2, 0, 0, &[])];
+    assert_eq!(winners(&joined, &listed).unwrap(), [None, Some(1)], "only the newer backup names both");
+    assert_eq!(winners(&[all[1].clone(), chose(3, 1, 1, &all[..2])], &listed).unwrap(), [None, None]);
+
+    let mut bound = all[2].clone();
+    bound.labels.remove(Origin::LABEL);
+    assert!(Race::of(&bound).is_none());
+}
+
+#[test]
 fn an_origin_fits_into_a_label_and_comes_back() {
     let long = || "a".repeat(rules::MEMBER_NAME_BYTES_MAX);
     let backup =

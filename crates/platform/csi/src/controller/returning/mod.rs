@@ -7,20 +7,21 @@ mod listings;
 pub(super) use deletion::{kept_volumes, release_snapshot, take_last_snapshot};
 
 use super::order::{Order, restoring};
-use super::source::Origin as Source;
+use super::source::Contents;
 use super::{ask, names};
 use crate::{CLAIM_LABEL, NAMESPACE_LABEL, SnapshotHandle};
+use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use listings::Listings;
 use quoin_api::v1 as api;
 use quoin_backup::{Backup, JobId, Series};
-use quoin_cluster::rules;
+use quoin_cluster::{Labels, rules};
 use quoin_mover::current::RESTORED_FROM;
 use quoin_os::clock;
 use quoin_restore::Question;
 use quoin_restore::all::{AT_ONCE, restored_from};
 use quoin_restore::listing::reference;
-use quoin_restore::returning::{Backups, Chosen, Claim, Deleted, Finding, Origin, deleted_volume};
+use quoin_restore::returning::{Backups, Chosen, Claim, Deleted, Finding, Origin, Race, deleted_volume};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::SnapshotId;
 use std::collections::BTreeMap;
@@ -29,7 +30,6 @@ use tonic::{Code, Result, Status};
 
 const RESTORE_FROM: &str = "restoreFrom";
 const SITE: &str = "site";
-const PAGE_VOLUMES: u32 = 200;
 
 /// The repository and the site in a StorageClass's parameters, if it has them.
 fn read_class(parameters: &BTreeMap<String, String>) -> Result<Option<(&str, &str)>> {
@@ -74,7 +74,8 @@ pub(super) fn claim(parameters: &BTreeMap<String, String>, is_block: bool) -> Re
 #[derive(Default)]
 pub(super) struct Returns {
     listings: Listings,
-    /// Held until a volume that fixes the instant of its group exists, so that the other members find it.
+    /// Held until a volume that fixes the instant of its group exists, so that the other members find it. This saves work;
+    /// [`Returns::confirm`] catches what it misses.
     groups: Mutex<()>,
 }
 
@@ -86,6 +87,46 @@ impl Returns {
             Code::ResourceExhausted | Code::NotFound => Status::failed_precondition(status.message()),
             _ => status,
         })
+    }
+
+    /// Fails unless the claim may get this volume. One that has lost a [`Race`] is deleted, so the next call chooses again.
+    pub(super) async fn confirm(
+        &self,
+        managers: &Managers,
+        claim: &Claim,
+        volume: &api::Volume,
+    ) -> Result<()> {
+        let Some(race) = Race::of(volume) else { return Ok(()) };
+        // The volume exists, so the provisioner must not take a failure for a final answer.
+        self.judge(managers, claim, volume, race)
+            .await
+            .map_err(|status| Status::unavailable(status.message()))
+    }
+
+    async fn judge(
+        &self,
+        managers: &Managers,
+        claim: &Claim,
+        volume: &api::Volume,
+        race: Race<'_>,
+    ) -> Result<()> {
+        let restored = labelled(managers, &[RESTORED_FROM.to_owned()]).await?;
+        if restored.iter().all(|one| one.id != volume.id) {
+            return Err(Status::unavailable("the claim's volume is missing from the managers' list"));
+        }
+        let rivals = race.rivals(&restored);
+        if rivals.is_empty() {
+            return Ok(());
+        }
+        let (_, listing) = self.listings.next(managers, &claim.repository, &volume.name).await?;
+        let listed = listing.as_deref().map_err(Status::unavailable)?;
+        let Some(winner) = race.lost_to(&rivals, listed).map_err(waits)? else { return Ok(()) };
+        let unused = api::DeleteVolumeRequest { unused: Some(volume.reference()), ..Default::default() };
+        ask!(managers, delete_volume, unused).await?;
+        Err(Status::unavailable(format!(
+            "the claim is restored again, because volume {} of its group has got another instant",
+            winner.name
+        )))
     }
 
     async fn find_and_create(&self, claim: &Claim, order: &Order<'_>) -> Result<api::Volume> {
@@ -121,7 +162,7 @@ impl Returns {
             turn.take_if(|_| chosen.others.is_empty());
             let ((series, backup), status) = match try_others(claim, order, &chosen.others).await {
                 Err(failed) => failed,
-                Ok(()) => match restore(claim, order, &chosen).await {
+                Ok(()) => match restore(claim, order, &chosen, &restored).await {
                     Ok(volume) => return Ok(volume),
                     Err(status) => ((chosen.series, chosen.backup.id), status),
                 },
@@ -143,12 +184,17 @@ impl Returns {
 async fn clone(order: &Order<'_>, Deleted { volume, snapshot }: Deleted<'_>) -> Result<api::Volume> {
     let handle = SnapshotHandle { volume: volume.reference().into(), snapshot: SnapshotId(snapshot.id) };
     let origin = Origin::Deleted { handle: handle.to_string(), unix_ms: snapshot.created_unix_ms };
-    let source = Source::Clone { from: handle.into(), flatten: true };
-    order.create([origin.to_label()].into(), Some((source, snapshot.size_bytes))).await
+    let contents = Contents::Clone { from: handle.into(), flatten: true };
+    order.create([origin.to_label()].into(), Some((contents, snapshot.size_bytes))).await
 }
 
-async fn restore(claim: &Claim, order: &Order<'_>, chosen: &Chosen<'_>) -> Result<api::Volume> {
-    let Chosen { series, backup, passed_over, warnings, .. } = chosen;
+async fn restore(
+    claim: &Claim,
+    order: &Order<'_>,
+    chosen: &Chosen<'_>,
+    restored: &[api::Volume],
+) -> Result<api::Volume> {
+    let Chosen { series, backup, passed_over, others, warnings } = chosen;
     warnings.iter().for_each(|warning| tracing::warn!(volume = order.wanted.name, "{warning}"));
     let origin = Origin::Backup {
         repository: claim.repository.clone(),
@@ -156,10 +202,10 @@ async fn restore(claim: &Claim, order: &Order<'_>, chosen: &Chosen<'_>) -> Resul
         unix_ms: backup.about.created_unix_ms,
         passed_over: passed_over.map(|newer| newer.about.name.clone()).unwrap_or_default(),
     };
-    let source = Source::Restore(reference(&claim.repository, *series, backup));
-    order
-        .create([origin.to_label(), restored_from(*series, backup)].into(), Some((source, backup.size_bytes)))
-        .await
+    let contents = Contents::Restore(reference(&claim.repository, *series, backup));
+    let mut labels = Labels::from([origin.to_label(), restored_from(*series, backup)]);
+    labels.extend((!others.is_empty()).then(|| Race::label(restored)));
+    order.create(labels, Some((contents, backup.size_bytes))).await
 }
 
 /// Has a mover look for the objects of these backups. `Err` names the first for which it has not found them.
@@ -193,25 +239,16 @@ async fn try_one(claim: &Claim, order: &Order<'_>, series: Series, backup: &Back
 
 /// The volumes with all these labels, including retained ones.
 async fn labelled(managers: &Managers, labels: &[String]) -> Result<Vec<api::Volume>> {
-    let mut query = api::ListVolumesRequest {
-        page_size: PAGE_VOLUMES,
+    let query = api::ListVolumesRequest {
         labels: labels.to_vec(),
         without_segments: true,
         with_retained: true,
         ..Default::default()
     };
-    let mut all = Vec::new();
-    loop {
-        let page = ask!(managers, list_volumes, query.clone()).await?;
-        all.extend(page.volumes);
-        if page.next == 0 {
-            return Ok(all);
-        }
-        query.after = page.next;
-    }
+    managers.volumes(query).try_collect().await
 }
 
-/// Nothing has been created, so the answer is a final one, and the claim can be deleted or bound to another volume.
+/// While nothing has been created, the answer is a final one, and the claim can be deleted or bound to another volume.
 fn waits(Question { message, hint, .. }: Question) -> Status {
     let hint = hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
     Status::failed_precondition(format!("the claim waits for its data: {message}{hint}"))
