@@ -71,7 +71,8 @@ pub(super) async fn obstacle(
         0 => limit,
         _ => format!("{} does not fit, only {}: {limit}", quantity(bytes), quantity(most)),
     };
-    Ok(Some(why + &returning::kept_volumes(managers).await?))
+    // A refusal is final, and a failure of this addition would make it look like one that may pass.
+    Ok(Some(why + &returning::kept_volumes(managers).await.unwrap_or_default()))
 }
 
 /// A size as it is written in a claim, rounded down.
@@ -85,6 +86,54 @@ fn quantity(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::convert::Infallible;
+    use std::future::{Ready, ready};
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{BoxFuture, Service, http};
+    use tonic::server::{Grpc, UnaryService};
+    use tonic::transport::server::{Server, TcpIncoming};
+
+    /// A manager that says that the cluster is full, and fails all other requests.
+    #[derive(Clone)]
+    struct Full;
+
+    impl UnaryService<api::GetCapacityRequest> for Full {
+        type Response = api::Capacity;
+        type Future = Ready<Result<tonic::Response<api::Capacity>>>;
+
+        fn call(&mut self, _: tonic::Request<api::GetCapacityRequest>) -> Self::Future {
+            ready(Ok(api::Capacity { bytes: 0, full: true, limit: "the disks are full".into() }.into()))
+        }
+    }
+
+    impl Service<http::Request<Body>> for Full {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = BoxFuture<Self::Response, Infallible>;
+
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+            Box::pin(async move {
+                Ok(match request.uri().path().ends_with("/GetCapacity") {
+                    true => Grpc::new(tonic_prost::ProstCodec::default()).unary(Self, request).await,
+                    false => tonic::Status::internal("it fails").into_http(),
+                })
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_given_even_if_the_deleted_claims_cannot_be_listed() {
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let managers = Managers::new(&[incoming.local_addr().unwrap().to_string()]).unwrap();
+        tokio::spawn(Server::builder().serve_with_incoming(Full, incoming));
+        let why = claim_obstacle(&managers, &BTreeMap::new(), 1 << 30).await.unwrap();
+        assert_eq!(why.as_deref(), Some("the disks are full"));
+    }
 
     #[test]
     fn sizes_can_be_copied_into_a_claim() {
