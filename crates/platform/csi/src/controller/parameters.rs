@@ -1,10 +1,10 @@
 //! The parameters of StorageClasses and VolumeAttributesClasses, and requested sizes.
 
-use super::pool;
 use crate::v1::CapacityRange;
 use quoin_api::v1::{Placement, Volume};
 use quoin_api::{pools, zones};
 use quoin_attach::Readahead;
+use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::changed_limits;
 use quoin_cluster::{Labels, Refusal, rules};
 use quoin_types::limits::VOLUME_BYTES_MAX;
@@ -69,12 +69,15 @@ impl Parameters {
         check_keys(fixed, ALL, "a StorageClass")?;
         check_keys(mutable, MUTABLE, "a VolumeAttributesClass")?;
         let given = |key| mutable.get_key_value(key).or_else(|| fixed.get_key_value(key));
-        let mut placement = Placement {
+        let mut placement = quoin_cluster::Placement {
             on: given("on").map(|(_, text)| labels(text)).transpose()?.unwrap_or_default(),
             local: parse(given("local"), "true or false")?.unwrap_or(false),
         };
         placement.on.extend(given("zones").map(|(_, text)| zone_list(text)).transpose()?);
         let pool = given("pool").map(|(_, text)| pool_name(text)).transpose()?;
+        if let Some(pool) = &pool {
+            placement.set_pool(pool);
+        }
         let read = Self {
             replicas: parse(given("replicas"), "a number")?,
             durability: parse(given("durability"), "flush or write-through")?,
@@ -87,7 +90,7 @@ impl Parameters {
                 Some((_, text)) if text.trim() == "majority" => Some(0),
                 number => parse(number, "a number from 1, or majority")?.map(NonZeroU32::get),
             },
-            placement: pool::placement(placement, pool.as_deref().unwrap_or(pools::DEFAULT)),
+            placement: placement.to_message(),
             pool,
             flatten: given("clone").map_or(Ok(false), |(_, text)| is_full(text))?,
             encrypt: parse(given("encrypt"), "the name of a key, like tenant-a")?,
@@ -185,11 +188,6 @@ fn labels(text: &str) -> Result<Labels> {
             return Err(refused());
         }
     }
-    if labels.contains_key(pools::LABEL) {
-        return Err(Status::invalid_argument(
-            "the parameter `on` cannot name a pool: use the parameter `pool`",
-        ));
-    }
     valid(rules::check_labels(&labels)).map(|()| labels)
 }
 
@@ -243,7 +241,6 @@ mod tests {
             (("burst", "5"), "5s"),
             (("readahead", "128"), "4KiB"),
             (("pool", "Hard disks"), "`pool`"),
-            (("on", "quoin.io/pool=hdd"), "use the parameter `pool`"),
             (("zones", ""), "`zones`"),
             (("zones", "a b"), "like a,b"),
             (("on", "ssd"), "ssd=true"),
@@ -265,6 +262,14 @@ mod tests {
         let on = class.placement.unwrap().on;
         assert_eq!((pools::of(&on), on["rack"].as_str()), ("nvme", "7"));
         assert_eq!(read(&[("pool", "hdd")], &[("pool", "default")]).unwrap().placement, None);
+    }
+
+    /// Released versions have accepted it, and the parameters of a class cannot be changed.
+    #[test]
+    fn a_class_may_ask_for_the_label_of_a_pool() {
+        let on = |attributes| read(&[("on", "quoin.io/pool=hdd")], attributes).unwrap().placement.unwrap().on;
+        assert_eq!(pools::of(&on(&[])), "hdd");
+        assert_eq!(pools::of(&on(&[("pool", "nvme")])), "nvme");
     }
 
     #[test]

@@ -2,18 +2,11 @@
 
 use super::{ask, capacity, refused_with};
 use crate::{Deadline, VolumeHandle};
-use quoin_api::{pools, v1 as api};
+use quoin_api::v1 as api;
+use quoin_cluster::Placement;
+use quoin_cluster::codec::Codec;
 use quoin_rpc::Managers;
 use tonic::{Code, Result, Status};
-
-/// `None` if it restricts nothing. The default pool has no label, which older managers understand, too.
-pub(super) fn placement(mut placement: api::Placement, pool: &str) -> Option<api::Placement> {
-    placement.on.remove(pools::LABEL);
-    if pool != pools::DEFAULT {
-        placement.on.insert(pools::LABEL.to_owned(), pool.to_owned());
-    }
-    Some(placement).filter(|wanted| *wanted != api::Placement::default())
-}
 
 /// Refuses a pool that cannot take the volume with this many copies. The managers see only one change at a time, so
 /// a misspelt pool would otherwise be noticed after a copy is gone.
@@ -26,8 +19,9 @@ pub(super) async fn check(
     if volume.pool() == pool {
         return Ok(());
     }
-    let placement = placement(volume.placement.clone().unwrap_or_default(), pool);
-    let query = api::GetCapacityRequest { replicas, placement, ..Default::default() };
+    let mut placement = Placement::from_message(volume.placement.clone()).unwrap_or_default();
+    placement.set_pool(pool);
+    let query = api::GetCapacityRequest { replicas, placement: placement.to_message(), ..Default::default() };
     let obstacle = capacity::obstacle(managers, query, volume.size_bytes).await?;
     obstacle.map_or(Ok(()), |why| Err(Status::invalid_argument(why)))
 }
