@@ -61,8 +61,9 @@ struct Rounds {
     number: u64,
     /// By the claim's UID.
     known: BTreeMap<String, Known>,
-    /// These two are read once in a round.
+    /// These three are found out once in a round.
     classes: Vec<StorageClass>,
+    only_site: Option<String>,
     policies: Option<Vec<String>>,
 }
 
@@ -83,6 +84,7 @@ impl Rounds {
         let (kubernetes, cached) = (operator.kubernetes, ListParams::default().match_any());
         (self.number, self.policies) = (self.number + 1, None);
         self.classes = kubernetes.retry(async || kubernetes.global().list(&cached).await).await?.items;
+        self.only_site = record::only_site(&self.classes);
         let mut params = ListParams::default().limit(PAGE_CLAIMS);
         let mut problems = None;
         loop {
@@ -156,8 +158,9 @@ impl Rounds {
             claim.warn(operator, "InvalidAnnotation", message).await;
         }
         for claim in claims.iter_mut() {
+            let terms = record::Terms::of(claim.object, &self.classes, self.only_site.as_deref());
             // This comes first, because a policy may make a backup at once.
-            if let Err(error) = record::apply(operator, claim, &self.classes).await {
+            if let Err(error) = record::apply(operator, claim, terms).await {
                 claim.report(operator, record::FAILED, "record the claim for its backups", error).await?;
             }
             if let Err(error) = policies::apply(operator, claim, &mut self.policies).await {

@@ -26,18 +26,27 @@ pub(super) struct Terms {
     returns: Option<bool>,
 }
 
+fn site_of(class: &StorageClass) -> Option<&str> {
+    site_of_class(class.parameters.as_ref().filter(|_| class.provisioner == DRIVER)?)
+}
+
+/// The site that these classes name, if there is exactly one.
+pub(super) fn only_site(classes: &[StorageClass]) -> Option<String> {
+    let sites = BTreeSet::from_iter(classes.iter().filter_map(site_of));
+    sites.first().filter(|_| sites.len() == 1).map(|site| (*site).to_owned())
+}
+
 impl Terms {
-    fn of(claim: &PersistentVolumeClaim, classes: &[StorageClass]) -> Self {
-        fn site_of(class: &StorageClass) -> Option<&str> {
-            site_of_class(class.parameters.as_ref().filter(|_| class.provisioner == DRIVER)?)
-        }
+    pub(super) fn of(
+        claim: &PersistentVolumeClaim,
+        classes: &[StorageClass],
+        only_site: Option<&str>,
+    ) -> Self {
         let spec = claim.spec.clone().unwrap_or_default();
         let own = classes.iter().find(|class| class.metadata.name == spec.storage_class_name).map(site_of);
-        let sites = BTreeSet::from_iter(classes.iter().filter_map(site_of));
-        let site = own.flatten().or(sites.first().copied().filter(|_| sites.len() == 1));
         Self {
             attributes_class: spec.volume_attributes_class_name.unwrap_or_default(),
-            site: site.map(str::to_owned),
+            site: own.flatten().or(only_site).map(str::to_owned),
             returns: own.map(|site| site.is_some()),
         }
     }
@@ -63,12 +72,7 @@ impl Terms {
     }
 }
 
-pub(super) async fn apply(
-    operator: &Operator<'_>,
-    claim: &mut Claim<'_>,
-    classes: &[StorageClass],
-) -> Result<()> {
-    let terms = Terms::of(claim.object, classes);
+pub(super) async fn apply(operator: &Operator<'_>, claim: &mut Claim<'_>, terms: Terms) -> Result<()> {
     // A PersistentVolume seldom changes, and is too costly to read in every round.
     let is_fresh = |at| clock::now().since(at) < REPEAT_EVENT_AFTER;
     if claim.known.recorded.as_ref().is_some_and(|(recorded, at)| *recorded == terms && is_fresh(*at)) {
