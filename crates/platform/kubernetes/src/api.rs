@@ -19,6 +19,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::io::ErrorKind;
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -50,12 +53,28 @@ pub(crate) enum Reason {
     Warning(&'static str),
 }
 
+/// The library reads a kubeconfig without a limit. Other failures are left to it, and so is a pipe, which can only be read
+/// once.
+fn check_size(path: &Path) -> Result<()> {
+    if path.metadata().is_ok_and(|found| found.file_type().is_fifo()) {
+        return Ok(());
+    }
+    match quoin_input::read(path, quoin_input::TEXT_BYTES_MAX) {
+        Err(error) if matches!(error.kind(), ErrorKind::FileTooLarge | ErrorKind::InvalidInput) => {
+            Err(Error::Unconfigured(format!("cannot read {}: {error}", path.display())))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Kubernetes {
     /// Uses the kubeconfig if there is one, and otherwise the pod's service account.
     ///
     /// # Errors
     /// Neither is usable.
     pub async fn from_environment() -> Result<Self> {
+        std::env::split_paths(&std::env::var_os("KUBECONFIG").unwrap_or_default())
+            .try_for_each(|path| check_size(&path))?;
         Self::new(kube::Config::infer().await.map_err(|error| Error::Unconfigured(error.to_string()))?)
     }
 

@@ -4,22 +4,27 @@ use crate::command_line::{quoin, stderr};
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 
 const GATEWAY: &str = "gateway --name=a --managers=127.0.0.1:1 --admin-listen=127.0.0.1:0 \
                        --listen=tcp://127.0.0.1:0 --data-dir=d --check-config";
 const MOVER: &str =
     "mover --name=a --managers=127.0.0.1:1 --admin-listen=127.0.0.1:0 --listen=127.0.0.1:0 --check-config";
 
-/// A command that reads without a limit fails at this one, instead of exhausting the machine's memory.
 fn run(dir: &Path, line: &str) -> Output {
+    command(dir, line).output().unwrap()
+}
+
+/// A command that reads without a limit fails at this one, instead of exhausting the machine's memory.
+fn command(dir: &Path, line: &str) -> Command {
     let program = quoin(dir);
-    let mut shell = std::process::Command::new("sh");
+    let mut shell = Command::new("sh");
     shell
         .args(["-c", "ulimit -d 1500000; exec \"$0\" \"$@\""])
         .arg(program.get_program())
         .args(line.split(' '));
-    shell.current_dir(dir).env_clear().env("QUOIN_CONFIG_DIR", "/nonexistent").output().unwrap()
+    shell.current_dir(dir).env_clear().env("QUOIN_CONFIG_DIR", "/nonexistent");
+    shell
 }
 
 #[test]
@@ -53,6 +58,22 @@ fn what_is_no_small_file_is_refused_with_the_reason() {
                 "{line}: {said}"
             );
         }
+    }
+}
+
+#[test]
+fn each_kubeconfig_has_the_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    File::create(dir.path().join("image")).unwrap().set_len(3 << 30).unwrap();
+    for (files, reason) in [
+        ("/dev/null:image", "image: it is larger than the limit of"),
+        ("/dev/zero", "/dev/zero: it is a device"),
+        // In a pod, the service account is used then.
+        ("missing", "run this in a pod"),
+    ] {
+        let mut zone = command(dir.path(), "csi zone --node=a --output=zone.toml");
+        let said = stderr(&zone.env("KUBECONFIG", files).output().unwrap());
+        assert!(said.contains(reason), "{said}");
     }
 }
 
