@@ -164,6 +164,9 @@ fn a_question_that_is_interrupted_leaves_the_terminal_and_the_volume_as_they_wer
     paused.press("n\r");
     let shown = paused.ends_with(1);
     assert!(shown.contains("not confirmed") && shown.matches("goes on after").count() == 1, "{shown}");
+    let (before, after) = shown.split_once("paused ").unwrap();
+    let warning = before.lines().find(|line| line.starts_with("warning: ")).expect(&shown);
+    assert!(after.contains(warning), "{shown}");
     assert_eq!(roles.json(&["volume", "show", "db"])["replicas"], 3);
 }
 

@@ -25,9 +25,7 @@ pub(super) fn insist(consequences: &str, question: &str) -> Result<(), Failure> 
 /// For commands that a release ran without a question. Their scripts may have a terminal that nobody watches, as with
 /// `ssh -t` or Ansible, so silence counts as yes. It needs [a keyboard](countdown::has_keyboard).
 pub(super) async fn confirm_or_go_on(warnings: &str, question: &str) -> Result<(), Failure> {
-    let seconds = GOES_ON_AFTER.as_secs();
-    let notice = format!("{warnings}Unless you press a key, this goes on after {seconds} s.\n");
-    let answer = countdown::read_line(&notice, &format!("{question} [y/N] "), GOES_ON_AFTER).await;
+    let answer = countdown::read_line(warnings, &format!("{question} [y/N] "), GOES_ON_AFTER).await;
     match answer.map_err(|error| cannot_ask(&error))? {
         Some(answer) => judge(&answer, "nothing was changed"),
         None => {

@@ -32,11 +32,11 @@ pub(super) fn has_keyboard() -> bool {
     io::stdin().is_terminal() && !is_in_background
 }
 
-/// Shows the notice and the prompt, and returns the line. `None` if no key was pressed `within` that time.
-pub(super) async fn read_line(notice: &str, prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
+/// Shows the warnings, the countdown and the prompt, and returns the line. `None` if no key was pressed `within` that time.
+pub(super) async fn read_line(warnings: &str, prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
     let mut terminate = unix::signal(SignalKind::terminate())?;
     let line = tokio::select! {
-        line = read_across_pauses(notice, prompt, within) => line,
+        line = read_across_pauses(warnings, prompt, within) => line,
         _ = terminate.recv() => end_as_terminated(),
     };
     // A handler cannot be taken back, so the signal would no longer end the command.
@@ -52,12 +52,14 @@ fn end_as_terminated() -> ! {
     std::process::exit(128 + Signal::TERM.as_raw())
 }
 
-async fn read_across_pauses(mut notice: &str, prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
+async fn read_across_pauses(warnings: &str, prompt: &str, within: Duration) -> io::Result<Option<Vec<u8>>> {
     let mut within = Some(within);
     loop {
         let mode = SingleKeys::begin()?;
         let (usual, typed_ahead) = (mode.usual.clone(), ioctl_fionread(io::stdin())?);
-        show(format!("{notice}{prompt}").as_bytes())?;
+        let notice =
+            within.map(|time| format!("Unless you press a key, this goes on after {} s.\n", time.as_secs()));
+        show(format!("{warnings}{}{prompt}", notice.unwrap_or_default()).as_bytes())?;
         // The runtime must keep answering the managers' pings, or they close the connection.
         let typed = tokio::task::spawn_blocking(move || read_keys(&usual, typed_ahead, within)).await??;
         drop(mode);
@@ -76,7 +78,7 @@ async fn read_across_pauses(mut notice: &str, prompt: &str, within: Duration) ->
             return Ok(Some(Vec::new()));
         }
         // Ctrl-Z was a key, so the countdown is over.
-        (notice, within) = ("", None);
+        within = None;
     }
 }
 
