@@ -12,7 +12,6 @@ use crate::roles;
 use crate::systemd::{self, Job};
 use crate::units::duration::Period;
 use clap::Args;
-use cluster::Cluster;
 use disks::Disks;
 use quoin_service::logging::LogFormat;
 use std::time::Duration;
@@ -37,7 +36,7 @@ pub(crate) async fn run(args: &ShutdownArgs) -> Result<(), Failure> {
         return Ok(());
     }
     roles::start_command_log("shutdown", &quoin_service::host::name(), LogFormat::Text)?;
-    let mut cluster = Cluster::find();
+    let mut cluster = cluster::find();
     let own_part = async {
         let mut disks = Disks::default();
         until_others_have_stopped(&mut disks).await;
