@@ -1,9 +1,12 @@
 //! The CSI controller plugin in a cluster with two pools.
 
 use crate::PATIENCE;
+use crate::console::shared;
 use crate::csi_controller::{block, map, refused};
 use quoin_csi::v1::*;
+use quoin_e2e::console::Session;
 use quoin_e2e::csi::{Controller, at_least, call, content_source};
+use quoin_e2e::roles::free_address;
 use quoin_e2e::{Cluster, Nbd, Roles, until};
 use tonic::{Code, Result};
 
@@ -37,6 +40,25 @@ fn modify(plugin: &Controller, id: &str, class: Class<'_>) -> Result<()> {
     })
 }
 
+/// Its lists of volumes name their pools.
+fn assert_console_shows(roles: &Roles, pools: [(&str, &str); 3]) {
+    let listen = free_address();
+    let url = format!("http://{listen}");
+    let _console = shared::start(roles, listen, &url, &[]);
+    let session = Session::begin(&shared::link(roles, &roles.identity().unwrap(), &url));
+    for screen in ["volumes", "volumes?sort=used", "space"] {
+        until("the volumes' pools", PATIENCE, || {
+            let page = session.get(screen).text();
+            let is_shown = |(volume, pool): &(&str, &str)| {
+                let row =
+                    page.split_once(&format!(">{volume}<")).and_then(|(_, rest)| rest.split_once("</tr>"));
+                row.is_some_and(|(row, _)| row.contains(&format!(">{pool}<")))
+            };
+            if pools.iter().all(is_shown) { Ok(()) } else { Err(page) }
+        });
+    }
+}
+
 #[test]
 fn claims_are_created_in_the_pool_of_their_class_and_move_with_their_attributes() {
     let mut roles = Roles::start();
@@ -62,6 +84,7 @@ fn claims_are_created_in_the_pool_of_their_class_and_move_with_their_attributes(
     create(&plugin, "fast", &[], Some(&id)).unwrap();
     create(&plugin, "slow", HDD, Some(&id)).unwrap();
     assert_eq!(["db", "fast", "slow"].map(place), ["1 in hdd", "3 in default", "1 in hdd"]);
+    assert_console_shows(&roles, [("db", "hdd"), ("fast", "default"), ("slow", "hdd")]);
 
     modify(&plugin, &id, &[("pool", "default")]).unwrap();
     assert_eq!(place("db"), "1 in default");

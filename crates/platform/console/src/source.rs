@@ -7,13 +7,13 @@ use quoin_api::v1::{self, Condition, MeasureRequest, Measurements, VolumeOrder, 
 use quoin_backup::Series;
 use quoin_mover::Listed;
 use quoin_rpc::{Attempt, Managers, Refusal, list_backups};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tonic::{Response, Status};
 
 /// How long most answers are used.
 const USUAL: Duration = Duration::from_secs(2);
-/// The same for those that take more work: the index of more than a few volumes, and lists of backups.
+/// The same for those that take more work: the index of more than a few volumes, volumes' pools, and lists of backups.
 const COSTLY: Duration = Duration::from_secs(30);
 const FEW_VOLUMES: usize = 2000;
 /// How long a page waits for the managers' own state, and for what they have to ask others about. It shows without that,
@@ -132,6 +132,8 @@ pub(crate) struct Source {
     status: Cache<(), v1::ClusterStatus>,
     index: Cache<(), Index>,
     summaries: Cache<Vec<u64>, Vec<VolumeSummary>>,
+    /// The pool of each volume, by the ids that a page shows.
+    pools: Cache<BTreeSet<u64>, BTreeMap<u64, String>>,
     volumes: Cache<u64, v1::Volume>,
     measurements: Cache<Question, Measurements>,
     events: Cache<(), Vec<v1::Event>>,
@@ -160,6 +162,7 @@ impl Source {
                 PATIENCE,
             ),
             summaries: Cache::new(|_| USUAL, PATIENCE),
+            pools: Cache::new(|_| COSTLY, PATIENCE),
             volumes: Cache::new(|_| USUAL, PATIENCE),
             measurements: Cache::new(|_| USUAL / 2, LITTLE_PATIENCE),
             events: Cache::new(|_| USUAL, PATIENCE),
@@ -180,6 +183,7 @@ impl Source {
         self.status.expire();
         self.index.expire();
         self.summaries.expire();
+        self.pools.expire();
         self.volumes.expire();
         self.volumes_on.expire();
         self.standbys.expire();
@@ -232,6 +236,29 @@ impl Source {
     pub(crate) async fn summaries(&self, ids: Vec<u64>) -> Known<Vec<VolumeSummary>> {
         let fetch = |managers, ids| async move { Ok(summaries(&managers, 0, ids).await?.volumes) };
         self.summaries.get(&ids, || fetch(self.managers.clone(), ids.clone())).await
+    }
+
+    /// Summaries lack the pool. This takes at most one request for each volume, however many the cluster has.
+    pub(crate) async fn pools(&self, ids: BTreeSet<u64>) -> Known<BTreeMap<u64, String>> {
+        let fetch = |managers: Managers, mut ids: BTreeSet<u64>| async move {
+            let mut pools = BTreeMap::new();
+            while let Some(first) = ids.pop_first() {
+                let request = v1::ListVolumesRequest {
+                    after: first.saturating_sub(1),
+                    page_size: ids.len() as u32 + 1,
+                    without_segments: true,
+                    with_retained: true,
+                    ..Default::default()
+                };
+                for volume in quoin_rpc::ask!(managers, list_volumes, request).await?.volumes {
+                    if volume.id == first || ids.remove(&volume.id) {
+                        pools.insert(volume.id, volume.pool().to_owned());
+                    }
+                }
+            }
+            Ok(pools)
+        };
+        self.pools.get(&ids, || fetch(self.managers.clone(), ids.clone())).await
     }
 
     pub(crate) async fn volume(&self, cluster_id: &[u8], id: u64) -> Known<v1::Volume> {

@@ -15,17 +15,20 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
     let mut parts = vec![bar(status)];
     if let Some((quotas, capacity)) = room {
         // That capacity is the default pool's.
-        let has_pools = status.pools.iter().any(|pool| pool.name != quoin_api::pools::DEFAULT);
-        parts.extend((!has_pools).then(|| Part::text(largest_volume(capacity))));
+        parts.extend((!volumes::has_pools(status)).then(|| Part::text(largest_volume(capacity))));
         parts.push(Part::text(promised(quotas)));
     }
     let note = "All copies are counted. Reserved space is what storage nodes need for their own work, or what others \
                 have taken from a full filesystem.";
     let mut sections = vec![Section::new("Disk space", parts).note(note)];
     sections.extend(pools(&status.pools).into_iter().chain([over_time]));
+    let largest = match index {
+        Some(index) => largest(visit, status, index).await,
+        None => Part::unknown(),
+    };
     let all = Link::new("All volumes", link("volumes", &[("sort", "used")]));
     sections.push(
-        Section::new("Largest volumes", [index.map_or_else(Part::unknown, largest)])
+        Section::new("Largest volumes", [largest])
             .note("Used space counts all copies and snapshots.")
             .links([all]),
     );
@@ -91,20 +94,25 @@ pub(super) fn promised(quotas: &Quotas) -> String {
     )
 }
 
-fn largest(index: &Index) -> Part {
-    let most = index.sorted(Sort::Used).next().and_then(|volume| volume.used_bytes).unwrap_or(0);
+async fn largest(visit: &Visit<'_>, status: &ClusterStatus, index: &Index) -> Part {
+    let shown = Vec::from_iter(index.sorted(Sort::Used).take(FEW_ROWS));
+    let ids = Vec::from_iter(shown.iter().map(|volume| volume.id));
+    let pools = volumes::PoolColumn::of(visit, status, &ids).await;
+    let most = shown.first().and_then(|volume| volume.used_bytes).unwrap_or(0);
     let row = |volume: &VolumeSummary| {
-        vec![
+        let mut row = vec![
             volumes::name(volume),
             Cell::known(volume.used_bytes.map(Size))
                 .meter(volume.used_bytes.map(|bytes| percent(bytes, most))),
             Cell::known(volume.used_bytes.map(|_| Size(volume.snapshot_bytes))),
             Cell::new(Size(volume.size_bytes)),
             Cell::new(volume.copies),
-        ]
+        ];
+        row.extend(pools.cell(volume));
+        row
     };
-    let titles = ["Volume", "Used", "#Only for snapshots", "#Size", "#Copies"];
-    Table::new(&titles, index.sorted(Sort::Used).take(FEW_ROWS).map(row)).or("There are no volumes yet.")
+    let titles = ["Volume", "Used", "#Only for snapshots", "#Size", "#Copies", pools.title()];
+    Table::new(&titles, shown.into_iter().map(row)).or("There are no volumes yet.")
 }
 
 fn namespaces(visit: &Visit<'_>, all: &[Namespace]) -> Option<Section> {
