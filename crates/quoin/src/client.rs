@@ -91,7 +91,7 @@ impl Client {
 
     /// If no manager has answered, says which ones were tried.
     fn name_managers(&self, status: Status) -> Status {
-        if !is_unreachable(&status) {
+        if !is_unreachable(&status) || quoin_rpc::is_unfinished(&status) {
             return status;
         }
         let refusal = Refusal::from(&status);

@@ -11,7 +11,7 @@ use quoin_cluster_manager::alert_claims::AlertClaims;
 use quoin_cluster_manager::member::{self, Answer, Method, Refused, Reply, address_of};
 use quoin_cluster_manager::shared::Shared;
 use quoin_identity::Voucher;
-use quoin_rpc::{REQUEST_ID, Refusal, headers, is_unreachable};
+use quoin_rpc::{REQUEST_ID, Refusal, headers, is_unfinished, is_unreachable, unfinished};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -26,6 +26,8 @@ use tonic::{Code, Extensions, Request, Response, Status};
 /// Every call is answered within this time. It is less than the five seconds that `quoin_rpc` waits, so that a
 /// client gets an answer, and not its own time-out.
 const ANSWER_WITHIN: Duration = Duration::from_millis(4500);
+/// The leader notices that a call's time is up only at its next tick. A follower waits this much longer for its reason.
+const LEADER_GRACE: Duration = Duration::from_millis(250);
 /// How long to wait before looking for a leader again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Set on forwarded calls, to the milliseconds left. Such a call is not forwarded again.
@@ -129,16 +131,16 @@ impl Api {
         let answer = tokio::select! {
             answer = there(channel, forwarding_headers(call, left)) => answer,
             _ = other_leader => return None,
-            () = tokio::time::sleep_until(call.deadline) => return None,
+            () = tokio::time::sleep_until(call.deadline + LEADER_GRACE) => return None,
         };
         match answer {
-            Err(status) if is_unreachable(&status) => None,
+            Err(status) if is_unreachable(&status) && !is_unfinished(&status) => None,
             answer => Some(answer),
         }
     }
 
     async fn wait_for_leader(&self, deadline: Instant) -> Result<(), Status> {
-        if Instant::now() + LOOK_AGAIN >= deadline {
+        if is_over(deadline) {
             let hint = "a majority of them must be running and must reach each other";
             return Err(unavailable("no_leader", "the cluster managers have no leader that answers", hint));
         }
@@ -168,9 +170,17 @@ impl Api {
                 })
             }
             Answer::Refused(refused) => Some(Err(to_status(refused))),
+            Answer::TryAgain { leader: Some(_) } if is_over(call.deadline) && self.leads() => {
+                Some(Err(unfinished()))
+            }
             Answer::TryAgain { .. } => None,
         }
     }
+}
+
+/// Whether too little time is left for another attempt.
+fn is_over(deadline: Instant) -> bool {
+    Instant::now() + LOOK_AGAIN >= deadline
 }
 
 /// A refusal as a status.

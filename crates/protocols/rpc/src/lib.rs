@@ -44,5 +44,5 @@ pub use managers::{
     is_unreachable,
 };
 pub use movers::list_backups;
-pub use refusal::Refusal;
+pub use refusal::{Refusal, is_unfinished, unfinished};
 pub use request_id::{DELEGATION, REQUEST_ID, RequestId};

@@ -7,7 +7,7 @@
 use crate::headers::Link;
 use crate::patience::{Patience, until_hung};
 use crate::peers::{Peer, Peers, Preferred};
-use crate::{AgentClient, ClusterClient, IdentityClient, Refusal, RequestId};
+use crate::{AgentClient, ClusterClient, IdentityClient, Refusal, RequestId, is_unfinished};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoin_api::v1::{
@@ -226,7 +226,7 @@ impl Managers {
             .fail_over(&self.inner.current, |peer| &peer.calls, Patience::For(ask_next_after), call)
             .await
         {
-            Err(status) if is_unreachable(&status) && !is_distrust(&status) => {
+            Err(status) if is_unreachable(&status) && !is_distrust(&status) && !is_unfinished(&status) => {
                 Err(Status::unavailable(format!("no cluster manager answers: {}", status.message())))
             }
             answer => answer.map(|(reply, _)| reply.into_inner()),

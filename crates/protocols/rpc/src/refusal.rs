@@ -12,6 +12,24 @@ const BEFORE_HINT: &str = "\nhint: ";
 /// Messages quote the request, which can be of any length, and clients drop a connection whose headers are too long.
 const MESSAGE_CHARS_MAX: usize = 1000;
 
+/// The code of a request that the leader has not finished in time.
+const UNFINISHED: &str = "unfinished";
+
+/// The status of a request that the leader has not finished in time. Clients of every version repeat it.
+pub fn unfinished() -> Status {
+    Refusal {
+        code: UNFINISHED.to_owned(),
+        message: "the leading cluster manager has not finished the request in time".to_owned(),
+        hint: "it may still take effect; `quoin status` shows what is slow or missing".to_owned(),
+    }
+    .into_status(Code::Unavailable)
+}
+
+/// Whether a status is [`unfinished`], so that the managers were reached and have a leader.
+pub fn is_unfinished(status: &Status) -> bool {
+    Refusal::from(status).code == UNFINISHED
+}
+
 /// Why a call failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {

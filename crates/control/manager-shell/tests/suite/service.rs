@@ -1,8 +1,8 @@
 //! What the services promise: every member gives the same answers, epochs rise, and refusals say why.
 
 use crate::support::{
-    FakeNode, PATIENCE, TestCluster, attach, create, delete, eventually, gateway_reports, get, instance,
-    register, registration, resize, status,
+    FakeNode, HEARTBEAT, PATIENCE, TestCluster, attach, create, delete, eventually, gateway_reports, get,
+    instance, register, registration, resize, status,
 };
 use quoin_api::v1;
 use tonic::Code;
@@ -119,6 +119,48 @@ async fn a_forwarded_call_is_not_forwarded_again() {
     request.metadata_mut().insert("quoin-forwarded-budget-ms", "1000".parse().unwrap());
     let refused = cluster.client(follower).await.get_status(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_takes_too_long_is_not_blamed_on_a_missing_leader() {
+    let cluster = TestCluster::start(3);
+    let managers = cluster.managers();
+    let _node = FakeNode::start(&managers, 1).await;
+    create(&managers, "db", 1).await.unwrap();
+    let heartbeat = v1::GatewayHeartbeatRequest {
+        gateway: "stuck".to_owned(),
+        instance: instance("stuck"),
+        knows_sources: true,
+        ..Default::default()
+    };
+    let takes_no_snapshot = async {
+        let mut interval = tokio::time::interval(HEARTBEAT / 2);
+        loop {
+            interval.tick().await;
+            let _ =
+                managers.agent(async |mut client| client.gateway_heartbeat(heartbeat.clone()).await).await;
+        }
+    };
+    let request = v1::CloneVolumeRequest {
+        volume: Some(v1::CreateVolumeRequest { name: "copy".to_owned(), ..Default::default() }),
+        from: Some(v1::SnapshotRef { volume_name: "db".to_owned(), ..Default::default() }),
+        ..Default::default()
+    };
+    // On a busy machine, the leader may really be missing for a moment.
+    let is_told = async |index| {
+        eventually("the right reason", async || {
+            let status = cluster.client(index).await.clone_volume(request.clone()).await.unwrap_err();
+            quoin_rpc::is_unfinished(&status).then_some(status.code())
+        })
+        .await
+    };
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    tokio::select! {
+        codes = async { tokio::join!(is_told(leader), is_told(follower)) } => {
+            assert_eq!(codes, (Code::Unavailable, Code::Unavailable), "older clients must try again");
+        }
+        () = takes_no_snapshot => {}
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// The binary's default.
 const TICK: Duration = Duration::from_millis(100);
-const HEARTBEAT: Duration = Duration::from_millis(500);
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// Waits until `look` finds something. Panics after [`PATIENCE`].
 pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
@@ -356,6 +356,7 @@ pub(crate) fn heartbeat(node: u64, number: u8, start_count: u64) -> v1::NodeHear
         disk: vec![number; 16],
         start_count,
         capacity_bytes: 1 << 40,
+        knows_readers: true,
         ..v1::NodeHeartbeatRequest::default()
     }
 }
