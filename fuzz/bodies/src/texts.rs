@@ -111,7 +111,7 @@ fn power_cut(text: &str) {
 
 /// A mistake names a line that the file has.
 fn access_files(text: &str) {
-    let mistakes = [Rules::parse(text).err(), NbdRules::parse(text, "root:x:0:0::/root:/bin/sh\n").err()];
+    let mistakes = [Rules::parse(text).err(), NbdRules::parse(text, "root:x:0:0::/:/bin/sh\n").err()];
     for mistake in mistakes.into_iter().flatten().map(|mistake| mistake.to_string()) {
         let line = mistake.strip_prefix("line ").and_then(|rest| rest.split_once(':')?.0.parse().ok());
         assert!(line.is_some_and(|line| (1..=text.split('\n').count()).contains(&line)), "{mistake}");
