@@ -30,6 +30,8 @@ pub struct Gateway {
     pub life: Life,
     /// Whether its volumes have no clients.
     pub is_idle: bool,
+    /// Whether it reports as soon as it has a new view, instead of with its next heartbeat.
+    pub is_prompt: bool,
     /// Whether it is new enough to enforce limits.
     pub knows_limits: bool,
     /// For how long limits have held back each of its volumes, and still do.
@@ -112,11 +114,15 @@ struct Served {
 
 impl Gateway {
     pub(crate) fn new(layout: &Layout, number: u64) -> Self {
-        let (gateway, instance, machine) =
-            (format!("gateway-{number}"), id(number).to_vec(), layout.node(number).machine);
+        Self::named(layout, number, format!("gateway-{number}"))
+    }
+
+    pub(crate) fn named(layout: &Layout, number: u64, gateway: String) -> Self {
+        let (instance, machine) = (id(number).to_vec(), layout.node(number).machine);
         Self {
             life: Life::Running,
             is_idle: false,
+            is_prompt: false,
             knows_limits: true,
             held_back_ms: 0,
             waiting_ms: 0,
@@ -155,6 +161,11 @@ impl Gateway {
             volumes: BTreeMap::new(),
             obstacles: Obstacles::default(),
         }
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.heartbeat.gateway
     }
 
     /// Says goodbye to the managers, and ends.
@@ -271,7 +282,9 @@ impl Gateway {
             self.heartbeat.key_results =
                 reply.key_orders.iter().filter_map(|order| self.keys.answer(order)).collect();
         }
+        let seen = self.heartbeat.seen;
         self.follow_watch(managers);
+        is_due |= self.is_prompt && self.heartbeat.seen != seen;
         let now = managers.now();
         if is_due {
             self.report(obstacles, now);

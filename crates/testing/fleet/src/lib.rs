@@ -87,6 +87,12 @@ impl Fleet {
         self.run(STEP * STEPS_PER_HEARTBEAT);
     }
 
+    /// Starts another gateway.
+    pub fn add_gateway(&mut self, name: &str) -> &mut Gateway {
+        let number = self.managers.network.random.next() | 1;
+        self.gateways.push_mut(Gateway::named(&self.layout, number, name.to_owned()))
+    }
+
     /// Sets what each copy of a volume's segments takes.
     pub fn set_copy_bytes(&mut self, volume: &str, bytes: u64) {
         let id = self.state().volume_named(volume).expect("a known volume").id;

@@ -71,6 +71,11 @@ impl Managers {
         &self.network.members[&self.network.contact()]
     }
 
+    /// The directory of the manager with this index.
+    pub fn directory(&self, index: usize) -> &dyn Dir {
+        &*self.directories[index]
+    }
+
     /// Starts the next manager, and returns its number.
     pub fn add(&mut self, directory: Box<dyn Dir>) -> u64 {
         self.directories.push(directory);

@@ -104,23 +104,27 @@ impl Site {
         let mut site =
             Self { fleet, movers: Vec::new(), objects, random, series, size_bytes: SIZE, lagging: None };
         for index in 0..movers {
-            let (name, instance) = (format!("mover-{index}"), InstanceId(site.random.bytes_16()));
-            let profile =
-                Profile { address: format!("{name}:1"), name, instance, jobs_max: 2, wrap_up_after };
-            let (mut core, access) =
-                (Mover::new(profile, ["main".to_owned()]), Access::open(&mut site.objects));
-            core.on_opened("main", Ok(access.repository.id()));
-            site.movers.push(Process {
-                core,
-                is_read_only: false,
-                packs_max: usize::MAX,
-                lookout: Lookout::default(),
-                access,
-                running: BTreeMap::new(),
-            });
+            let mover = site.start_mover(format!("mover-{index}"), wrap_up_after);
+            site.movers.push(mover);
             site.report(index);
         }
         site
+    }
+
+    /// A process that has opened the repository, and has not reported yet.
+    pub(crate) fn start_mover(&mut self, name: String, wrap_up_after: Duration) -> Process {
+        let instance = InstanceId(self.random.bytes_16());
+        let profile = Profile { address: format!("{name}:1"), name, instance, jobs_max: 2, wrap_up_after };
+        let (mut core, access) = (Mover::new(profile, ["main".to_owned()]), Access::open(&mut self.objects));
+        core.on_opened("main", Ok(access.repository.id()));
+        Process {
+            core,
+            is_read_only: false,
+            packs_max: usize::MAX,
+            lookout: Lookout::default(),
+            access,
+            running: BTreeMap::new(),
+        }
     }
 
     /// Loses the bucket, and gives the movers a new repository under the same name.
