@@ -10,6 +10,9 @@ use crate::volume::{Volume, VolumeStage};
 use quoin_types::{GatewayId, InstanceId, NodeId, SnapshotId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// For how many revisions a gateway stays in the index at least, after it has lost its last volume.
+const IDLE_GATEWAY_REVISIONS: u64 = 1024;
+
 /// What a node has of one volume.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Part {
@@ -69,6 +72,8 @@ pub(crate) struct Index {
     pub(crate) outlines: BTreeMap<VolumeId, Outline>,
     pub(crate) by_node: BTreeMap<NodeId, OnNode>,
     pub(crate) by_gateway: BTreeMap<GatewayId, AtGateway>,
+    /// No gateway without an entry has had a change after this revision, or after `built`.
+    pub(crate) gateways_forgotten: u64,
     /// How many volumes are published to each gateway.
     pub(crate) published: BTreeMap<GatewayId, u32>,
     /// Volumes that a leader has to look after.
@@ -131,9 +136,7 @@ impl Index {
         let is_tended = volume.is_tended() || outline.is_wiped;
         self.set_outline(volume.id, outline);
         for gateway in volume.sharers() {
-            let at = self.by_gateway.entry(gateway.clone()).or_default();
-            at.shared.insert(volume.id);
-            at.revision = revision;
+            self.changing_gateway(gateway, revision).shared.insert(volume.id);
         }
         for publication in volume.access.publications() {
             *self.published.entry(publication.gateway.clone()).or_default() += 1;
@@ -155,11 +158,26 @@ impl Index {
             self.restored.extend((!volume.restores.is_empty()).then_some(volume.id));
         }
         if let Some(attachment) = &volume.attachment {
-            let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
+            let at = self.changing_gateway(&attachment.gateway, revision);
             at.volumes.insert(volume.id);
             *at.processes.entry(attachment.instance).or_default() += 1;
-            at.revision = revision;
         }
+    }
+
+    /// The entry of a gateway that this revision concerns. A newcomer makes room, because names may never be used again.
+    fn changing_gateway(&mut self, gateway: &GatewayId, revision: u64) -> &mut AtGateway {
+        let old = revision.saturating_sub(IDLE_GATEWAY_REVISIONS);
+        // All gateways without an entry then get a message, so that has to be rare.
+        if old >= self.gateways_forgotten.max(self.built) + IDLE_GATEWAY_REVISIONS
+            && !self.by_gateway.contains_key(gateway)
+        {
+            self.by_gateway
+                .retain(|_, at| at.revision > old || !at.volumes.is_empty() || !at.shared.is_empty());
+            self.gateways_forgotten = old;
+        }
+        let at = self.by_gateway.entry(gateway.clone()).or_default();
+        at.revision = revision;
+        at
     }
 
     fn set_outline(&mut self, id: VolumeId, outline: Outline) {
@@ -174,9 +192,7 @@ impl Index {
         self.relocating.remove(&volume.id);
         self.grouped.remove(&volume.id);
         for gateway in volume.sharers() {
-            let at = self.by_gateway.entry(gateway.clone()).or_default();
-            at.shared.remove(&volume.id);
-            at.revision = revision;
+            self.changing_gateway(gateway, revision).shared.remove(&volume.id);
         }
         for publication in volume.access.publications() {
             if let Some(count @ 2..) = self.published.remove(&publication.gateway) {
@@ -200,11 +216,10 @@ impl Index {
             self.released.insert((owner, snapshot));
         }
         if let Some(attachment) = &volume.attachment {
-            let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
+            let at = self.changing_gateway(&attachment.gateway, revision);
             at.volumes.remove(&volume.id);
             at.processes.entry(attachment.instance).and_modify(|volumes| *volumes -= 1);
             at.processes.retain(|_, volumes| *volumes > 0);
-            at.revision = revision;
         }
     }
 

@@ -385,7 +385,8 @@ impl State {
 
     /// The revision at which something last changed for a gateway: its volumes, or the addresses of their nodes.
     pub fn gateway_revision(&self, gateway: &GatewayId) -> u64 {
-        self.index.by_gateway.get(gateway).map_or(self.index.built, |at| at.revision)
+        let at_most = self.index.built.max(self.index.gateways_forgotten);
+        self.index.by_gateway.get(gateway).map_or(at_most, |at| at.revision)
     }
 
     /// Encodes the state as a snapshot. The same state always gives the same bytes.

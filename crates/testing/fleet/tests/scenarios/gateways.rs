@@ -2,7 +2,11 @@
 
 use crate::publications::{publish, volume};
 use crate::*;
+use quoin_cluster::apply;
+use quoin_cluster::commands::Attach;
+use quoin_cluster_manager::watch::GatewayWatch;
 use quoin_fleet::Life;
+use quoin_types::{GatewayId, InstanceId};
 
 /// Gateway 1 has volumes 1 and 3, and gateway 2 has volumes 2 and 4.
 fn attached() -> Fleet {
@@ -126,4 +130,25 @@ fn a_gateway_that_falls_silent_before_it_reports_an_attachment_keeps_it() {
     fleet.ask(&fleet.gateways[0].attach("volume-1")).unwrap();
     fleet.run(20 * SECOND);
     assert!(lineage::named(&fleet, "volume-1").serving().is_some());
+}
+
+#[test]
+fn the_index_forgets_gateways_without_volumes_and_their_watchers_miss_nothing() {
+    let mut state = start(Layout { nodes: 3, volumes: 1, attached: 0, segments: 1, ..USUAL }).state().clone();
+    let gateway = |number: u32| GatewayId(format!("worker-{number}"));
+    let mut watch = GatewayWatch::new(gateway(0), true);
+    assert_eq!(watch.next(&state).unwrap().volumes, []);
+    for number in 0..5000 {
+        let attach = Attach {
+            volume: "volume-1".to_owned(),
+            gateway: gateway(number),
+            instance: InstanceId([1; 16]),
+            expected_epoch: state.volume_named("volume-1").unwrap().epoch,
+            knows_sources: true,
+        };
+        apply(&mut state, &attach.into()).unwrap();
+    }
+    let known = format!("{state:?}").split_once("index: ").unwrap().1.matches("worker-").count();
+    assert!(known < 2100, "{known}");
+    assert!(watch.next(&state).is_some(), "its gateway has to learn that it has lost the volume");
 }
