@@ -143,6 +143,8 @@ features! {
     Zones = V8;
     /// A restore starts the time again after which the backups of the others of its group expire.
     GroupExpiry = V8;
+    /// The gateways that Kubernetes has confirmed are forgotten long after they have gone.
+    PassingGateways = V8;
 }
 
 impl State {

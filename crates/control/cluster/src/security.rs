@@ -4,7 +4,7 @@
 
 use crate::codec::{Codec, CodecError};
 use crate::commands::check_principal;
-use crate::{Format, Refusal, State};
+use crate::{Feature, Format, Refusal, State};
 use quoin_api::v1;
 use quoin_types::identity::{Principal, Role};
 use std::collections::BTreeMap;
@@ -55,6 +55,13 @@ impl Security {
     /// Whether a principal was revoked, and has not joined again.
     pub fn is_revoked(&self, principal: &Principal) -> bool {
         !self.members.contains_key(principal) && self.trust.revoked.contains_key(&principal.to_string())
+    }
+
+    /// Whether a certificate is from an earlier holder of a gateway's name. One that was forgotten by the time that the
+    /// name was taken again has not been revoked.
+    pub fn is_superseded(&self, principal: &Principal, serial: u64) -> bool {
+        let holder = self.members.get(principal).filter(|_| principal.role == Role::Gateway);
+        holder.is_some_and(|holder| holder.transient && serial < holder.serial)
     }
 
     /// The processes that are not ready for the next step in replacing the CA: they do not trust the new one yet, or, once
@@ -199,6 +206,12 @@ impl State {
         self.security.trust =
             v1::Trust { authorities: vec![authority], signer, required: true, ..Default::default() };
         self
+    }
+
+    /// Whether the pods with this role are forgotten after they have gone.
+    pub fn may_be_transient(&self, role: Role) -> bool {
+        matches!(role, Role::Controller | Role::Mover)
+            || (role == Role::Gateway && self.supports(Feature::PassingGateways))
     }
 
     pub(crate) fn check_authority(&self) -> Result<(), Refusal> {

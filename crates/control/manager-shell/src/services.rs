@@ -163,8 +163,10 @@ fn watch_gateway(
     asker.caller.may_watch_gateway(&request.gateway).map_err(refuse_watch(asker))?;
     let (mut stream, own) =
         (GatewayWatch::new(GatewayId(request.gateway.clone()), request.differences), api.clone());
+    let caller = asker.caller.clone();
     Ok(watch(api, move |state| {
-        let mut view = stream.next(state)?;
+        // The grants are for the present holder of the name.
+        let mut view = stream.next(state).filter(|_| !caller.is_superseded(state))?;
         for volume in &mut view.volumes {
             if let Err(error) = own.signer.grant(&view.cluster_id, volume) {
                 tracing::error!(%error, volume = volume.name, "cannot sign a grant");

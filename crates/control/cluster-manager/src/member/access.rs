@@ -154,7 +154,7 @@ impl Caller {
         self.may_call(request.method(), request.audience(), trust.required)?;
         let Self::Known(Certified { principal, serial, .. }) = self else { return Ok(()) };
         // The manager that has accepted the call may be behind.
-        if trust.is_revoked(principal, *serial) {
+        if trust.is_revoked(principal, *serial) || self.is_superseded(state) {
             let message = format!("the certificate of {principal} was revoked");
             return Err(Refused::new(RefusalKind::Unauthenticated, "revoked", message, JOIN_HINT));
         }
@@ -163,7 +163,7 @@ impl Caller {
         let is_own = match principal.role {
             _ if is_for_all => true,
             _ if let Request::Answer(answer) = request => answer.member == principal.to_string(),
-            // It only yields advice, and a role's name does not tell its machine.
+            // Its handler finds out which machine the caller runs on.
             _ if matches!(request, Request::ReportShutdown(_)) => true,
             Role::StorageNode => is_of_node(request, &principal.name, state),
             Role::Gateway if let Some(name) = machine_of(request) => {
@@ -178,6 +178,11 @@ impl Caller {
             Role::Manager | Role::ReadOnly => false,
         };
         if is_own { Ok(()) } else { Err(self.speaks_for_other(request.method())) }
+    }
+
+    /// Whether another gateway has joined under its name since.
+    pub fn is_superseded(&self, state: &State) -> bool {
+        matches!(self, Self::Known(own) if state.security().is_superseded(&own.principal, own.serial))
     }
 
     /// Checks that it has the key with which this machine has joined.

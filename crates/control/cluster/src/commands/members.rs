@@ -2,11 +2,13 @@
 
 use super::{MACHINE_ROLES, Outcome};
 use crate::codec::codec;
-use crate::{Feature, Refusal, State, rules};
+use crate::events::GatewayEvent;
+use crate::{Feature, Process, Refusal, State, rules};
 use prost::bytes::Bytes;
 use quoin_api::v1;
 use quoin_types::hex;
 use quoin_types::identity::{PUBLIC_KEY_BYTES, Principal, Role};
+use std::collections::BTreeSet;
 
 /// The most tokens that are kept.
 const TOKENS_MAX: usize = 4096;
@@ -15,6 +17,8 @@ const MEMBERS_MAX: usize = 65_536;
 /// How many pods are remembered whose names are never used again. One that is forgotten too early is recorded again at
 /// its next call.
 const TRANSIENT_MAX: usize = 64;
+/// How long a gateway may take from joining to its first report.
+const REPORTS_WITHIN_MS: u64 = 3_600_000;
 const HASH_BYTES: usize = 32;
 const ID_BYTES: usize = 6;
 
@@ -146,12 +150,10 @@ codec!(AdmitMember <=> v1::AdmitMemberCommand { principal, public_key, token });
 
 impl AdmitMember {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let transient =
-            self.token.is_empty() && matches!(self.principal.role, Role::Controller | Role::Mover);
-        self.admit(state, transient)
+        self.admit(state, self.token.is_empty() && state.may_be_transient(self.principal.role))
     }
 
-    /// `transient` says whether it is a pod whose name is never used again.
+    /// `transient` says whether it is a pod that may go for good without a word.
     pub(super) fn admit(&self, state: &mut State, transient: bool) -> Result<Outcome, Refusal> {
         let Self { principal, public_key, token } = self;
         state.check_authority()?;
@@ -187,12 +189,17 @@ impl AdmitMember {
             transient,
         };
         // An hourly job would push out the other events.
-        if !member.transient {
+        if !transient || principal.role == Role::Gateway {
             state.record("identity_joined", &name, format!("{name} has joined"));
+        }
+        if !transient {
             state.roster_changed(None);
         }
         state.security.members.insert(principal.clone(), member);
         forget_oldest_transient(state);
+        if transient && principal.role == Role::Gateway {
+            forget_gone_gateways(state);
+        }
         Ok(Outcome::Done)
     }
 }
@@ -209,12 +216,32 @@ fn forget_oldest_transient(state: &mut State) {
     // One that still runs is recorded again by its next call, so forgetting one for each newcomer is not enough.
     let at_once = if state.supports(Feature::MemberRecords) { usize::MAX } else { 1 };
     let members = &mut state.security.members;
-    let transient = members.iter().filter(|(_, member)| member.transient);
+    let transient = members.iter().filter(|(name, member)| member.transient && name.role != Role::Gateway);
     let mut by_age: Vec<_> = transient.map(|(name, member)| (member.serial, name.clone())).collect();
     by_age.sort_unstable();
     by_age.truncate(by_age.len().saturating_sub(TRANSIENT_MAX).min(at_once));
     for (_, name) in by_age {
         members.remove(&name);
+    }
+}
+
+/// The nodes of Kubernetes may all have names of their own, and nobody says when one is gone for good. So its gateway is
+/// forgotten when it has no volumes, does not run, and has stopped before the oldest event about gateways.
+fn forget_gone_gateways(state: &mut State) {
+    let events = state.events().after(0).filter(|event| GatewayEvent::of(&event.kind).is_some());
+    let running = state.hosts().keys().filter_map(|process| match process {
+        Process::Gateway(id) => Some(id),
+        _ => None,
+    });
+    let mut present: BTreeSet<&str> = events.map(|event| event.subject.as_str()).collect();
+    present.extend(running.chain(state.gateways()).map(|id| id.0.as_str()));
+    let is_gone = |(name, member): &(&Principal, &v1::Member)| {
+        let is_new = state.unix_ms().abs_diff(member.joined_unix_ms) < REPORTS_WITHIN_MS;
+        name.role == Role::Gateway && member.transient && !is_new && !present.contains(name.name.as_str())
+    };
+    let gone = Vec::from_iter(state.security.members.iter().filter(is_gone).map(|(name, _)| name.clone()));
+    for name in gone {
+        state.security.members.remove(&name);
     }
 }
 
@@ -231,7 +258,7 @@ pub struct ConfirmMember {
     pub issuer: Bytes,
     /// The last CA of the trust that it has stored.
     pub newest: Bytes,
-    /// Whether it is a pod whose name is never used again.
+    /// Whether it is a pod that may go for good without a word.
     pub transient: bool,
 }
 

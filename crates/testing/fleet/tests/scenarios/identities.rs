@@ -6,7 +6,7 @@ use quoin_cluster::Command;
 use quoin_cluster::commands::{AddAuthority, RetireAuthorities, SwitchAuthority};
 use quoin_cluster_manager::member::Caller;
 use quoin_fleet::Life;
-use quoin_types::identity::{Certified, PUBLIC_KEY_BYTES};
+use quoin_types::identity::{Certified, PUBLIC_KEY_BYTES, Principal};
 
 pub(crate) const OWNER: &str = "admin/ca-file";
 
@@ -94,6 +94,43 @@ fn pods_that_have_ended_do_not_pile_up_behind_an_older_one_that_runs() {
         look(&mut fleet, "mover/old").unwrap();
     }
     assert_eq!(members(&mut fleet).len(), 64 + 1);
+}
+
+#[test]
+fn the_gateways_of_kubernetes_nodes_are_forgotten_long_after_they_have_gone() {
+    let mut fleet = with_authority();
+    fleet.managers.network.wall_clocks = (1..=3).map(|machine| (machine, policies::MONDAY_MS)).collect();
+    let join = |fleet: &mut Fleet, name: &str, key: u8| {
+        let principal: Principal = format!("gateway/{name}").parse().unwrap();
+        let request = v1::JoinRequest { public_key: vec![key; PUBLIC_KEY_BYTES], ..Default::default() };
+        let v1::Issued { serial, public_key, .. } =
+            fleet.call_as(&Caller::Vouched(principal.clone()), request).unwrap();
+        Caller::Known(Certified { principal, serial, public_key })
+    };
+    let pass = |fleet: &mut Fleet, name: &str| {
+        let caller = join(fleet, name, 4);
+        fleet.add_gateway(name);
+        fleet.run(2 * SECOND);
+        fleet.gateways.pop().unwrap().stop(&mut fleet.managers);
+        fleet.managers.suspend(60 * MINUTE);
+        caller
+    };
+    look(&mut fleet, "gateway/with-token").unwrap();
+    join(&mut fleet, "gateway-1", 4);
+    join(&mut fleet, "idle", 4);
+    fleet.add_gateway("idle").set_host(quoin_cluster::Host::reported("idle", "idle"));
+    let first = pass(&mut fleet, "reused");
+    (0..140).for_each(|number| drop(pass(&mut fleet, &format!("worker-{number}"))));
+    let listed = members(&mut fleet);
+    let is_listed = |name| listed.contains(&format!("gateway/{name}"));
+    assert_eq!(
+        ["with-token", "gateway-1", "idle", "worker-20", "reused"].map(is_listed),
+        [true, true, true, true, false]
+    );
+
+    let second = join(&mut fleet, "reused", 5);
+    assert_eq!(fleet.call_as(&first, v1::GetQuotasRequest {}).unwrap_err().code, "revoked");
+    fleet.call_as(&second, v1::GetQuotasRequest {}).unwrap();
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::member::Caller;
 use quoin_api::v1;
 use quoin_cluster::commands::{AdmitMember, ConfirmMember, check_principal};
 use quoin_cluster::{Refusal, RefusalKind, State};
-use quoin_types::identity::{Certified, Principal, Role};
+use quoin_types::identity::{Certified, Principal};
 use sha2::{Digest, Sha256};
 
 pub(crate) fn join(request: &v1::JoinRequest, cx: &mut Context<'_>) -> Next<v1::Issued> {
@@ -87,7 +87,7 @@ pub(crate) fn renew(request: &v1::RenewRequest, cx: &mut Context<'_>) -> Next<v1
                 serial: *serial,
                 issuer: request.issuer.clone().into(),
                 newest: request.newest.clone().into(),
-                transient: request.transient && matches!(principal.role, Role::Controller | Role::Mover),
+                transient: request.transient && cx.state.may_be_transient(principal.role),
             }));
         }
     }

@@ -34,7 +34,10 @@ fn plan(request: &v1::RotateAuthorityRequest, cx: &Context<'_>) -> Next<v1::Rota
         false => SwitchAuthority { id: id.to_vec().into() }.into(),
         true => RetireAuthorities { id: id.to_vec().into() }.into(),
     };
-    let behind = security.behind_rotation().filter(|member| !(member.transient && request.without_transient));
+    // Clients depend on a gateway, so it is waited for even if it is a pod.
+    let may_be_left = |member: &v1::Member| member.transient && !member.principal.starts_with("gateway/");
+    let behind =
+        security.behind_rotation().filter(|member| !(may_be_left(member) && request.without_transient));
     let mut awaited: Vec<String> = behind.map(|member| member.principal.clone()).collect();
     // After a rebuild, some have certificates and are not on record yet.
     awaited.extend(missing(cx.view()).into_iter().filter(|_| trust.required));
