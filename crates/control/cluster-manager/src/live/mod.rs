@@ -189,7 +189,10 @@ impl Live {
         self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
         self.gateways.retain(|_, report| now.since(report.at) < gateways::GATEWAY_SHOWN);
         self.movers.retain(|_, report| now.since(report.at) < movers::MOVER_SHOWN);
+        self.nodes.retain(|node, _| state.nodes().contains_key(node));
+        self.restarts.retain(|node, _| state.nodes().contains_key(node));
         self.space.retain(|node, _| state.nodes().contains_key(node));
+        self.inspections.retain(|node, _| state.nodes().contains_key(node));
         self.key_orders.retain(|_, order| now < order.until);
         self.tidy_revoked_gateways(state);
         self.inquiries.tidy(now);
