@@ -1,7 +1,8 @@
 //! H3: has each gateway try the storage nodes of other machines in turn, and remembers which links are cut.
 //!
 //! `probes` blames a node only if gateways that reach others agree. That misses a cable between two machines, and a
-//! firewall on all of them. A cut link blames neither end, so neither counts as failed.
+//! firewall on all of them. A cut link blames neither end, so neither counts as failed. A copy that its
+//! volume's gateway cannot use because of one is still replaced after `replace_after`, by `troubles`.
 
 use super::probes::{ERROR_CHARS_MAX, PROBE_EVERY, probers};
 use crate::live::{Live, Presence};

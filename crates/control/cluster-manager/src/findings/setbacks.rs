@@ -1,5 +1,6 @@
 //! The storage nodes on which a copy has not worked.
 
+use super::links::Links;
 use super::troubles::Trouble;
 use crate::live::Live;
 use quoin_cluster::{ClusterTime, State};
@@ -30,6 +31,8 @@ pub(crate) struct Setback {
 struct Pause {
     doublings: u32,
     until: ClusterTime,
+    /// Whether the volume's gateway was cut off from the node. That explains the setback, which then ends with the cut.
+    is_for_cut: bool,
 }
 
 impl Setback {
@@ -40,9 +43,13 @@ impl Setback {
 }
 
 impl Setbacks {
-    pub(crate) fn forget_old(&mut self, state: &State, live: &Live, replace_after: Duration) {
+    pub(crate) fn forget_old(&mut self, state: &State, live: &Live, links: &Links, replace_after: Duration) {
         self.0.retain(|node, setback| {
-            setback.pauses.retain(|_, pause| live.now().since(pause.until) < replace_after * REMEMBERED_FOR);
+            setback.pauses.retain(|_, pause| {
+                let has_healed =
+                    pause.is_for_cut && !links.cuts().contains_key(node) && live.now() >= pause.until;
+                !has_healed && live.now().since(pause.until) < replace_after * REMEMBERED_FOR
+            });
             // An operator who restarts a node may have fixed it.
             let was_restarted = live.restarted_cleanly_since(*node, setback.at);
             state.nodes().contains_key(node) && !setback.pauses.is_empty() && !was_restarted
@@ -60,11 +67,18 @@ impl Setbacks {
     }
 
     /// Returns whether a new pause begins. It does not for further copies of the volume that fail during a pause.
-    pub(crate) fn add(&mut self, trouble: &Trouble, shortest: Duration, now: ClusterTime) -> bool {
+    pub(crate) fn add(
+        &mut self,
+        trouble: &Trouble,
+        is_cut: bool,
+        shortest: Duration,
+        now: ClusterTime,
+    ) -> bool {
         let (volume, cause) = (trouble.segment.volume, trouble.cause.clone());
         let mut pauses = self.0.remove(&trouble.node).map(|setback| setback.pauses).unwrap_or_default();
         let pause = pauses.entry(volume).or_default();
         let is_new = now >= pause.until;
+        pause.is_for_cut = is_cut;
         if is_new {
             pause.doublings = DOUBLINGS_MAX.min(pause.doublings + 1);
             pause.until = now.after(shortest * (1 << pause.doublings));

@@ -200,6 +200,16 @@ fn copies_behind_a_broken_link_move_and_those_of_other_gateways_stay() {
 }
 
 #[test]
+fn a_node_is_trusted_again_when_the_link_has_healed_that_has_cost_it_a_copy() {
+    let mut fleet = start(Layout { attached: 6, ..SMALL });
+    fleet.gateways[0].cut_off_from.insert(2);
+    fleet.run(5 * MINUTE);
+    assert_says(&fleet, "no copies are moved there to balance disks");
+    fleet.gateways[0].cut_off_from.clear();
+    fleet.until(MINUTE, |fleet| fleet.status(true).problems.is_empty());
+}
+
+#[test]
 fn a_copy_that_works_only_for_moments_is_replaced() {
     let mut fleet = start(Layout { attached: 6, ..SMALL });
     for _ in 0..30 {
