@@ -10,6 +10,7 @@ use crate::live::AttachmentReport;
 use crate::view::excluded::first_few;
 use quoin_cluster::Node;
 use quoin_types::NodeId;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A disk or a volume hangs if it has not answered a request for this many heartbeats.
@@ -76,7 +77,19 @@ impl View<'_> {
         let hangs = stuck.filter(|time| *time >= self.live.interval() * HANGS_AFTER);
         let hangs = hangs.map(|time| (Fault::DiskHangs(time), time));
         let reads_fail = report.and_then(|report| report.reads_fail).map(|time| (Fault::ReadsFail, time));
-        let faults = [crashes, hangs, reads_fail, self.duties.probes.fault_of(node)];
-        faults.into_iter().flatten().max_by_key(|(_, age)| *age)
+        let unreachable = self.duties.probes.fault_of(node).filter(|_| !self.is_at_cut_cable(node));
+        [crashes, hangs, reads_fail, unreachable].into_iter().flatten().max_by_key(|(_, age)| *age)
+    }
+
+    /// H3: whether a node's machine is cut from just one other, in both directions. If only those two have gateways, each
+    /// would be a witness against the other.
+    fn is_at_cut_cable(&self, node: &Node) -> bool {
+        let cuts =
+            self.duties.links.cuts().iter().flat_map(|(to, from)| from.keys().map(move |from| (from, to)));
+        let ways = cuts.filter_map(|(from, to)| {
+            Some([self.live.gateways().get(from)?.machine.as_str(), self.state.nodes().get(to)?.machine()])
+        });
+        let own: BTreeSet<[&str; 2]> = ways.filter(|ends| ends.contains(&node.machine())).collect();
+        own.len() == 2 && own.iter().all(|&[from, to]| from != to && own.contains(&[to, from]))
     }
 }

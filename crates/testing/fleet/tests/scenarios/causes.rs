@@ -185,6 +185,22 @@ fn a_cut_cable_blames_neither_end_and_lets_only_those_stop() {
 }
 
 #[test]
+fn a_cut_cable_blames_neither_end_even_if_the_third_machine_has_no_gateway() {
+    let mut fleet = three_machines(3, 0);
+    fleet.gateways[2].stop(&mut fleet.managers);
+    fleet.gateways[0].cut_off_from.insert(2);
+    fleet.gateways[1].cut_off_from.insert(1);
+    fleet.run(MINUTE);
+    let causes = ask_status(&mut fleet).causes;
+    let [cause] = &causes[..] else { panic!("{causes:#?}") };
+    assert!(cause.text.starts_with("machines host-1 and host-2 cannot reach each other"), "{cause:#?}");
+
+    fleet.gateways[1].cut_off_from.clear();
+    fleet.run(MINUTE);
+    assert_says(&fleet, "gateways cannot reach it");
+}
+
+#[test]
 fn a_gateway_that_is_stopped_under_clients_is_a_cause_until_nobody_waits() {
     let mut fleet = three_machines(3, 3);
     let waited_for = |fleet: &mut Fleet| -> Vec<String> {
