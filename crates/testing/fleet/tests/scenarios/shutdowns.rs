@@ -110,3 +110,12 @@ fn a_machine_without_a_manager_reports_with_the_identity_of_any_role() {
         fleet.call_as(&identities::known(principal), request).unwrap();
     }
 }
+
+#[test]
+fn a_member_reports_only_for_the_machine_that_it_runs_on() {
+    let mut fleet = identities::secure(settled(THREE), 1);
+    fleet.run(2 * MINUTE);
+    let request = v1::ReportShutdownRequest { names: vec!["machine-1".to_owned()], has_disks: true };
+    fleet.call_as(&identities::known("storage-node/node-2"), request).unwrap();
+    assert_eq!(report(&mut fleet, 2, false), "", "no other machine is shutting down");
+}

@@ -11,6 +11,8 @@ use crate::stopping::Stopping;
 use crate::view::excluded::first_few;
 use quoin_api::v1;
 use quoin_cluster::{Process, Volume};
+use quoin_types::GatewayId;
+use quoin_types::identity::{Principal, Role};
 use std::time::Duration;
 
 /// How much later than the first machine the last one may get the order to shut down. A UPS tells them one after the
@@ -25,12 +27,24 @@ pub(crate) fn report(
     cx: &mut Context<'_>,
 ) -> Next<v1::ReportShutdownReply> {
     let machines = Machines::from_reports(cx.state, cx.live);
+    let named = || request.names.iter().find_map(|name| machines.called(name));
     // A machine that runs no role is in nobody's way.
-    let wait_for = request.names.iter().find_map(|name| machines.called(name)).and_then(|own| {
+    let wait_for = caller(cx).and_then(|process| machines.of(&process)).or_else(named).and_then(|own| {
         let waited = cx.live.record_shutdown(&own.id, request.has_disks);
         Leaving { cx, machines: &machines, own }.obstacle(waited)
     });
     Ok(Step::Answer(v1::ReportShutdownReply { wait_for: wait_for.unwrap_or_default() }))
+}
+
+/// The process whose identity the caller has. It speaks only for the machine that it is known to run on.
+fn caller(cx: &Context<'_>) -> Option<Process> {
+    let Principal { role, name } = cx.caller.principal()?;
+    match role {
+        Role::StorageNode => Some(Process::Node(cx.state.node_named(name)?.id)),
+        Role::Gateway => Some(Process::Gateway(GatewayId(name.clone()))),
+        Role::Mover => Some(Process::Mover(name.clone())),
+        _ => None,
+    }
 }
 
 /// A machine that is shutting down.
