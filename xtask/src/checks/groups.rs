@@ -14,7 +14,7 @@ const KEPT: [&str; 4] = [
 /// A slow group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Group {
-    /// The other two thirds of the simulator's fixed seeds
+    /// The other two thirds of the simulator's fixed seeds, and a year in a cluster's life
     Seeds,
     /// Deliberate bugs that the simulator must find
     Canaries,

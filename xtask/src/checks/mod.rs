@@ -135,6 +135,12 @@ fn groups_and_clusters(selection: &Selection) -> Outcome {
     let mut outcome = Outcome::default();
     if selection.has(Group::Seeds) {
         outcome = outcome.and(check("the simulator's other seeds", sim::check_other_seeds));
+        let year = || {
+            nextest::run(|command| {
+                select(command, "package(quoin-fleet) and test(/^age::/)").env("QUOIN_WHOLE_YEAR", "1")
+            })
+        };
+        outcome = outcome.and(step("a year in a cluster's life", year));
     }
     if selection.has(Group::Canaries) {
         outcome = outcome.and(check("canaries", mutants::canaries));

@@ -48,6 +48,7 @@ use quoin_disk::Dir;
 use quoin_types::random::Random;
 use quoin_types::{DiskId, GatewayId, InstanceId, Moment, NodeId};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,6 +125,19 @@ pub struct Member {
     has_compared_naming: bool,
     /// An error that ends this member, because something could not be made durable.
     failure: Option<MemberError>,
+}
+
+/// Shows what it keeps in memory besides the state and the log.
+impl fmt::Debug for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Member")
+            .field("jobs", &self.jobs.keys())
+            .field("waiters", &self.waiters.keys())
+            .field("versions", &self.versions)
+            .field("hosts", &self.hosts)
+            .field("leader", &*self.shared.leader(self.now))
+            .finish_non_exhaustive()
+    }
 }
 
 impl Member {
