@@ -9,7 +9,7 @@ use benches::{grouped, owned, print_table};
 use clap::{Parser, value_parser};
 use data::Data;
 use quoin_e2e::{Cluster, Dev};
-use site::{Cost, Site, command, disk_bytes, until_shrunk};
+use site::{Cost, Site, command, disk_bytes, until_shrunk, until_unused};
 use std::fs;
 
 const MIB: u64 = 1 << 20;
@@ -17,10 +17,10 @@ const VOLUME: &str = "vol1";
 const RESTORED: &str = "restored";
 /// How many times larger the second volume is.
 const LARGER: u64 = 10;
-/// The most that the cluster takes for each byte of the volume: three copies with their snapshots, and a backup.
-const PEAK_PER_BYTE: u64 = 5;
-/// What an empty cluster may have gained, such as the managers' logs.
-const REMAINDER_BYTES: u64 = 32 * MIB;
+/// The most that the cluster takes for each byte of the volume: three copies, as much again for their snapshots, and a backup.
+const PEAK_PER_BYTE: u64 = 7;
+/// What three empty nodes may have gained: each keeps up to 384 MiB of free slots for the next writes.
+const REMAINDER_BYTES: u64 = 3 * 400 * MIB;
 
 /// Measures a start, a rebuild, a verify, a backup, a restore and a deletion at two sizes
 #[derive(Parser)]
@@ -66,9 +66,8 @@ fn line(small: &Cost, large: &Cost) -> Vec<String> {
 
 fn life(size_mib: u64) -> Vec<Cost> {
     let dev = Dev::start_with_defaults(&["--secure", "--nodes=4", &format!("--size={size_mib}MiB")]);
-    let [disks, repository] = ["data", "backups"].map(|name| dev.dir().join(name));
+    let [disks, repository] = ["data", "backups/data"].map(|name| dev.dir().join(name));
     let mut site = Site { dev, costs: Vec::new() };
-    let empty_repository = disk_bytes(&repository);
     let mut empty_disks = disk_bytes(&disks);
     let lost = node_with_a_copy(&site.dev);
     empty_disks -= disk_bytes(&disks.join(format!("storage-{lost}")));
@@ -86,6 +85,7 @@ fn life(size_mib: u64) -> Vec<Cost> {
     site.step("a backup", |dev| command(dev, &["backup", "create", VOLUME, "whole"]));
     let delete = |dev: &Dev, volume| {
         command(dev, &["volume", "delete", volume, "--yes"]);
+        until_unused(dev);
         until_shrunk(&disks, empty_disks + REMAINDER_BYTES);
     };
     site.step("deleting the volume", |dev| delete(dev, VOLUME));
@@ -95,7 +95,7 @@ fn life(size_mib: u64) -> Vec<Cost> {
     site.step("deleting the rest", |dev| {
         delete(dev, RESTORED);
         command(dev, &["backup", "delete", &backup]);
-        until_shrunk(&repository, empty_repository + MIB);
+        until_shrunk(&repository, 0);
     });
     site.costs
 }

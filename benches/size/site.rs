@@ -76,8 +76,18 @@ pub(crate) fn command(dev: &Dev, arguments: &[&str]) -> Value {
 /// Waits until a directory takes no more than this.
 #[track_caller]
 pub(crate) fn until_shrunk(dir: &Path, bytes_max: u64) {
-    until("the space to return", STEP_MAX / 6, || match disk_bytes(dir) {
+    until("the space to return", STEP_MAX, || match disk_bytes(dir) {
         bytes if bytes <= bytes_max => Ok(()),
         bytes => Err(format!("{} takes {bytes} bytes instead of {bytes_max}", dir.display())),
+    });
+}
+
+/// Waits until no storage node counts any space as used.
+#[track_caller]
+pub(crate) fn until_unused(dev: &Dev) {
+    until("the nodes to be empty", STEP_MAX, || {
+        let nodes = dev.status()["nodes"].take();
+        let is_empty = nodes.as_array().expect("nodes").iter().all(|node| node["used_bytes"] == 0);
+        if is_empty { Ok(()) } else { Err(nodes.to_string()) }
     });
 }
