@@ -35,7 +35,10 @@ pub(crate) fn kept_for(volume: &Volume) -> String {
     let needs: BTreeSet<String> =
         volume.snapshots.iter().flat_map(|snapshot| needs(volume, snapshot)).collect();
     let own = (visible > 0).then(|| words::count(visible, "snapshot", "snapshots"));
-    first_few(own.into_iter().chain(needs).collect())
+    // A job is the only reason that the volume's description leaves out.
+    let is_for_job = |snapshot: &Snapshot| snapshot.hidden && needed_by(volume, snapshot).is_empty();
+    let job = volume.snapshots.iter().any(is_for_job).then(|| "a backup".to_owned());
+    first_few(own.into_iter().chain(needs).chain(job).collect())
 }
 
 /// Who needs a snapshot; empty if nobody does.
@@ -72,7 +75,9 @@ mod tests {
     fn a_retained_volume_says_for_whom() {
         let mut volume = Volume { retained: true, ..a_volume() };
         assert_eq!(kept_for(&volume), "1 snapshot");
-        (volume.snapshots[0].hidden, volume.snapshots[0].holds) = (true, vec!["backup".to_owned()]);
+        volume.snapshots[0].hidden = true;
+        assert_eq!(kept_for(&volume), "a backup");
+        volume.snapshots[0].holds = vec!["backup".to_owned()];
         volume.dependents = vec![Dependent { snapshot: 6, volume: "test".to_owned() }];
         assert_eq!(kept_for(&volume), "hold backup, volume test");
         volume.dependents = (0..9).map(|n| Dependent { snapshot: 6, volume: format!("v{n}") }).collect();
