@@ -23,18 +23,20 @@ use Limit::{AtMost, Level};
 pub(super) struct Figures(Vec<(&'static str, usize, Limit)>);
 
 impl Figures {
-    pub(super) fn of(cluster: &Cluster) -> Self {
+    pub(super) fn of(cluster: &mut Cluster) -> Self {
+        let leader = (LEADER, leader_memory(cluster), Level);
         let state = cluster.site.fleet.state();
         let mut all = of_state(&state, cluster.done.disks);
         all.extend(of_log(&cluster.site.fleet));
+        all.push(leader);
         all.extend(of_memory(cluster));
         all.extend(of_repository(cluster, &state));
         Self(all)
     }
 
     /// No leader lasts longer than a month, so its memory is compared with that of one that has just begun.
-    pub(super) fn with_new_leader(mut self, cluster: &Cluster) -> Self {
-        let new = format!("{:?}", cluster.site.fleet.managers.leader()).len();
+    pub(super) fn with_new_leader(mut self, cluster: &mut Cluster) -> Self {
+        let new = leader_memory(cluster);
         self.0
             .iter_mut()
             .filter(|(name, ..)| *name == LEADER)
@@ -107,7 +109,16 @@ fn of_log(fleet: &Fleet) -> [(&'static str, usize, Limit); 2] {
     ]
 }
 
-fn of_memory(cluster: &Cluster) -> [(&'static str, usize, Limit); 3] {
+/// The least of a few seconds, because orders that are on their way come and go. A leak is there in all of them.
+fn leader_memory(cluster: &mut Cluster) -> usize {
+    let sizes = (0..5).map(|_| {
+        cluster.run(SECOND);
+        format!("{:?}", cluster.site.fleet.managers.leader()).len()
+    });
+    sizes.min().unwrap()
+}
+
+fn of_memory(cluster: &Cluster) -> [(&'static str, usize, Limit); 2] {
     let (leader, mover) = (format!("{:?}", cluster.site.fleet.managers.leader()), &cluster.site.movers[0]);
     [
         (
@@ -115,7 +126,6 @@ fn of_memory(cluster: &Cluster) -> [(&'static str, usize, Limit); 3] {
             cluster.gone.iter().filter(|name| leader.contains(*name)).count(),
             AtMost(0),
         ),
-        (LEADER, leader.len(), Level),
         ("mover's memory, as text", format!("{:?} {:?}", mover.core, mover.lookout).len(), Level),
     ]
 }
