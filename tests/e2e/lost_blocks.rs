@@ -98,6 +98,27 @@ fn a_block_that_only_a_snapshot_has_lost_is_in_no_clone_or_backup_and_goes_with_
 }
 
 #[test]
+fn a_copy_that_is_rebuilt_from_a_disk_that_dropped_a_write_does_not_get_the_old_data() {
+    let dev = start();
+    dev.nbd().write_fua(0, &vec![1; MIB]).unwrap();
+    until_in_sync(&dev, "vol1", 3);
+    let unwritten = while_stopped(&dev, 1, |disk| disk.entry(20));
+    dev.until_healthy();
+    dev.control("stop", "storage-node-3").ok();
+    dev.nbd().write_fua(MIB as u64, &vec![2; MIB]).unwrap();
+    ["gateway-1", "storage-node-2"].into_iter().for_each(|process| drop(dev.control("stop", process).ok()));
+    while_stopped(&dev, 1, |disk| disk.set_entry(20, &unwritten));
+    ["storage-node-3", "gateway-1"].into_iter().for_each(|process| drop(dev.control("start", process).ok()));
+
+    let mut nbd = until("the gateway", PATIENCE, || dev.try_nbd("vol1").map_err(|error| error.to_string()));
+    assert!(nbd.read(19 * 65_536, 4096).unwrap() == [2; 4096]);
+    assert!(matches!(nbd.read(20 * 65_536, 4096), Err(NbdError::Answer(5))));
+    dev.control("start", "storage-node-2").ok();
+    let read = || nbd.read(MIB as u64, MIB as u32).map_err(|error| error.to_string());
+    assert!(until("the extent to be repaired", PATIENCE, read) == vec![2; MIB]);
+}
+
+#[test]
 fn verify_finds_a_dropped_write_and_rot_and_both_are_repaired() {
     let dev = start();
     dev.nbd().write_fua(0, &vec![1; MIB]).unwrap();
@@ -106,7 +127,11 @@ fn verify_finds_a_dropped_write_and_rot_and_both_are_repaired() {
     let unwritten = while_stopped(&dev, 1, |disk| disk.entry(20));
     dev.nbd().write_fua(MIB as u64, &vec![2; MIB]).unwrap();
     dev.until_healthy();
-    while_stopped(&dev, 1, |disk| disk.set_entry(20, &unwritten));
+    while_stopped(&dev, 1, |disk| {
+        disk.set_entry(20, &unwritten);
+        // Otherwise the node would notice it by itself.
+        disk.remove_summary();
+    });
     dev.until_healthy();
     Disk::of(&dev, 2).rot_block(1, 3);
 

@@ -74,6 +74,11 @@ impl Disk {
         self.map.write_all_at(entry, 4096 + extent * 96).unwrap();
     }
 
+    pub(crate) fn remove_summary(&self) {
+        let files = ["summary.0", "summary.1"].map(|name| self.dir.join(name));
+        files.iter().filter(|path| path.exists()).for_each(|path| fs::remove_file(path).unwrap());
+    }
+
     /// Flips a bit of an extent's map entry.
     fn rot_entry(&self, extent: u64) {
         Self::flip(&self.map, 4096 + extent * 96 + 20);

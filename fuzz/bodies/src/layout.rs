@@ -14,9 +14,9 @@ const CHECKPOINT_REPLICA: usize = 56;
 const CHECKPOINT_LAYER: usize = 32;
 const MAP_HEADER: usize = 40;
 const ENTRY: usize = 96;
-const SUMMARY_HEADER: usize = 48;
+const SUMMARY_HEADER: usize = 52;
 /// The size of each kind of item in a summary.
-const SUMMARY_ITEMS: [usize; 4] = [68, 16, 20, 52];
+const SUMMARY_ITEMS: [usize; 5] = [68, 16, 20, 52, 208];
 const EXTENTS: u8 = 4;
 const FOLD: u8 = 8;
 /// The number of entries in a layer's chunk.
@@ -94,10 +94,10 @@ pub(crate) fn repair_summary(content: &mut [u8]) {
 }
 
 /// For each frame: where it begins, where the items of each kind begin, and where those end.
-fn summary_frames(content: &[u8]) -> Vec<[usize; 6]> {
+fn summary_frames(content: &[u8]) -> Vec<[usize; 7]> {
     let starts = (PAGE..content.len()).step_by(PAGE).filter(|at| content[*at..].starts_with(b"QUOINSUM"));
     let frame = |start| {
-        let mut parts = [start, start + SUMMARY_HEADER, 0, 0, 0, 0];
+        let mut parts = [start, start + SUMMARY_HEADER, 0, 0, 0, 0, 0];
         for (kind, bytes) in SUMMARY_ITEMS.into_iter().enumerate() {
             parts[kind + 2] = parts[kind + 1] + get32(content, start + 32 + 4 * kind) * bytes;
         }

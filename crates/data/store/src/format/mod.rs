@@ -6,6 +6,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod checkpoint;
+pub(crate) mod digest;
 pub(crate) mod entry;
 pub(crate) mod record;
 pub(crate) mod starts;

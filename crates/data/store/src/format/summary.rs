@@ -1,6 +1,6 @@
 //! The frames of a [summary](crate::summary), and the mark before them.
 
-use super::{BLOCK, FORMAT_VERSION, Salt};
+use super::{BLOCK, Salt};
 use crate::Lsn;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -10,7 +10,13 @@ pub(crate) const NAMES: [&str; 2] = ["summary.0", "summary.1"];
 pub(crate) const FIRST_FRAME: u64 = BLOCK as u64;
 /// How many words of the bitmap of slots are written together.
 pub(crate) const GROUP_WORDS: usize = 8;
+/// How many digests are: those of a chunk of a live map.
+pub(crate) const GROUP_BLOCKS: usize = 24;
 const MAGIC: [u8; 8] = *b"QUOINSUM";
+/// Older versions ignore such frames. They must not continue them, because they would leave the digests behind the maps.
+const VERSION: u32 = 3;
+/// Its header ends before the last count.
+const VERSION_WITHOUT_DIGESTS: u32 = 2;
 
 /// Which of 512 slots are used.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -47,6 +53,16 @@ pub(crate) struct KeptEntries {
     pub(crate) borrowing: U128,
 }
 
+/// The digests of some blocks of a live map or of the pool; zero where none is known.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct DigestGroup {
+    pub(crate) replica: U64,
+    pub(crate) is_of_pool: U32,
+    pub(crate) group: U32,
+    pub(crate) digests: [U64; GROUP_BLOCKS],
+}
+
 /// The beginning of a frame. Nothing in it is verified before [`Summary::add_frame`].
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -58,14 +74,19 @@ pub(crate) struct FrameHeader {
     pub(crate) number: U64,
     pub(crate) incarnation: U64,
     /// How many items of each kind follow.
-    counts: [U32; 4],
+    counts: [U32; 5],
 }
 
 const HEADER_BYTES: usize = size_of::<FrameHeader>();
-const ITEM_BYTES: [usize; 4] =
-    [size_of::<SlotGroup>(), size_of::<SlotCount>(), size_of::<VersionBound>(), size_of::<KeptEntries>()];
+const ITEM_BYTES: [usize; 5] = [
+    size_of::<SlotGroup>(),
+    size_of::<SlotCount>(),
+    size_of::<VersionBound>(),
+    size_of::<KeptEntries>(),
+    size_of::<DigestGroup>(),
+];
 
-const _: () = assert!(HEADER_BYTES == 48 && matches!(ITEM_BYTES, [68, 16, 20, 52]));
+const _: () = assert!(HEADER_BYTES == 52 && matches!(ITEM_BYTES, [68, 16, 20, 52, 208]));
 
 /// The items of one frame or several. A later one replaces an earlier one about the same thing.
 #[derive(Default)]
@@ -74,29 +95,42 @@ pub(crate) struct Summary {
     pub(crate) counts: Vec<SlotCount>,
     pub(crate) bounds: Vec<VersionBound>,
     pub(crate) kept: Vec<KeptEntries>,
+    pub(crate) digests: Vec<DigestGroup>,
 }
 
 impl FrameHeader {
-    /// The size of its frame, in whole blocks; `None` if it is not a header of this version.
+    /// Its own size, and how many items of each kind follow; `None` if it is not a header of a known version.
+    fn layout(&self) -> Option<(usize, [U32; 5])> {
+        let [slots, counts, bounds, kept, _] = self.counts;
+        match (self.magic, self.version.get()) {
+            (MAGIC, VERSION) => Some((HEADER_BYTES, self.counts)),
+            (MAGIC, VERSION_WITHOUT_DIGESTS) => {
+                Some((HEADER_BYTES - size_of::<U32>(), [slots, counts, bounds, kept, U32::ZERO]))
+            }
+            _ => None,
+        }
+    }
+
+    /// The size of its frame, in whole blocks.
     pub(crate) fn frame_bytes(&self) -> Option<u64> {
-        let items =
-            self.counts.iter().zip(ITEM_BYTES).map(|(count, bytes)| u64::from(count.get()) * bytes as u64);
-        let bytes = (HEADER_BYTES as u64 + items.sum::<u64>()).next_multiple_of(BLOCK as u64);
-        (self.magic == MAGIC && self.version == FORMAT_VERSION).then_some(bytes)
+        let (header_bytes, counts) = self.layout()?;
+        let items = counts.iter().zip(ITEM_BYTES).map(|(count, bytes)| u64::from(count.get()) * bytes as u64);
+        Some((header_bytes as u64 + items.sum::<u64>()).next_multiple_of(BLOCK as u64))
     }
 }
 
 impl Summary {
     /// Its frame for this checkpoint.
     pub(crate) fn encode(self, salt: Salt, number: u64, incarnation: u64) -> Vec<u8> {
-        let Self { slots, counts, bounds, kept } = self;
+        let Self { slots, counts, bounds, kept, digests } = self;
         let header = FrameHeader {
             magic: MAGIC,
-            version: FORMAT_VERSION.into(),
+            version: VERSION.into(),
             checksum: U32::ZERO,
             number: number.into(),
             incarnation: incarnation.into(),
-            counts: [slots.len(), counts.len(), bounds.len(), kept.len()].map(|count| U32::new(count as u32)),
+            counts: [slots.len(), counts.len(), bounds.len(), kept.len(), digests.len()]
+                .map(|count| U32::new(count as u32)),
         };
         let padding = [0; BLOCK - 1];
         let mut frame = [
@@ -105,6 +139,7 @@ impl Summary {
             counts.as_bytes(),
             bounds.as_bytes(),
             kept.as_bytes(),
+            digests.as_bytes(),
             &padding,
         ]
         .concat();
@@ -116,13 +151,14 @@ impl Summary {
 
     /// Adds the items of a frame; `None` if it is not whole.
     pub(crate) fn add_frame(&mut self, frame: &[u8], salt: Salt) -> Option<()> {
-        let (header, rest) = FrameHeader::ref_from_prefix(frame).ok()?;
+        let (header, _) = FrameHeader::ref_from_prefix(frame).ok()?;
         (header.checksum == salt.checksum(&[&frame[..12], &frame[16..]])).then_some(())?;
-        let [slots, counts, bounds, kept] = header.counts;
-        let rest = take(rest, slots, &mut self.slots)?;
+        let (header_bytes, [slots, counts, bounds, kept, digests]) = header.layout()?;
+        let rest = take(&frame[header_bytes..], slots, &mut self.slots)?;
         let rest = take(rest, counts, &mut self.counts)?;
         let rest = take(rest, bounds, &mut self.bounds)?;
-        take(rest, kept, &mut self.kept).map(drop)
+        let rest = take(rest, kept, &mut self.kept)?;
+        take(rest, digests, &mut self.digests).map(drop)
     }
 }
 
@@ -149,4 +185,29 @@ pub(crate) fn encode_mark(lsn: Lsn, salt: Salt) -> [u8; BLOCK] {
 pub(crate) fn decode_mark(block: &[u8; BLOCK], salt: Salt) -> Option<Lsn> {
     let lsn = Lsn(u64::from_le_bytes(*block.first_chunk()?));
     (encode_mark(lsn, salt) == *block).then_some(lsn)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_types::DiskId;
+
+    /// Otherwise the first start after an upgrade from 0.4.0 would read all maps.
+    #[test]
+    fn a_frame_without_digests_is_read() {
+        let salt = Salt::of_disk(DiskId([1; 16]));
+        let mut frame = [0; BLOCK];
+        frame[..8].copy_from_slice(b"QUOINSUM");
+        // The version, one item of the second kind, its replica, and its slots.
+        for (at, value) in [(8, 2), (36, 1), (48, 200), (56, 9)] {
+            frame[at] = value;
+        }
+        let checksum = salt.checksum(&[&frame[..12], &frame[16..]]);
+        frame[12..16].copy_from_slice(&checksum.to_le_bytes());
+        assert_eq!(FrameHeader::ref_from_prefix(&frame).unwrap().0.frame_bytes(), Some(4096));
+        let mut summary = Summary::default();
+        summary.add_frame(&frame, salt).unwrap();
+        assert!(matches!(summary.counts[..], [count] if count.replica == 200 && count.slots == 9));
+        assert!(summary.digests.is_empty());
+    }
 }

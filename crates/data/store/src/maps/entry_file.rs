@@ -1,15 +1,18 @@
-//! A file of map entries, on a device that may have bad sectors (E9).
+//! A file of map entries, on a device that may have bad sectors (E9) or drop writes (E11).
 //!
 //! A block that cannot be read is replaced by zeros at once, which makes the device use a spare sector. Its entries are
 //! then damaged like rotten ones, and get repaired. If it were left alone, every use would wait for the device to give up,
-//! and a lucky read could bring back entries whose slots others have got by then.
+//! and a lucky read could bring back entries whose slots others have got by then. For that last reason, outdated entries are
+//! made invalid in the file, too.
 
 use crate::Error;
-use crate::device::{Device, read_around_bad_sectors};
+use crate::device::{Device, read_again, read_around_bad_sectors};
 use crate::format::BLOCK;
+use crate::format::digest::Digest;
 use crate::format::entry::{ENTRY_BYTES, EntryBytes};
+use crate::maps::digests::Digests;
 use crate::shared_sync::SharedSync;
-use quoin_disk::{File, is_device_error};
+use quoin_disk::File;
 use quoin_types::BLOCK_BYTES;
 use quoin_types::block::is_zeros;
 use std::io;
@@ -20,6 +23,8 @@ use std::time::Duration;
 /// How many entries of one read get a second chance. More than that are not a flipped bit.
 const REREADS_MAX: usize = 8;
 
+type Block = [u8; BLOCK];
+
 /// Any thread may use it.
 pub(crate) struct EntryFile {
     name: String,
@@ -28,6 +33,8 @@ pub(crate) struct EntryFile {
     device: Arc<Device>,
     /// Held for every change, because some read a block and write it again.
     changing: Mutex<()>,
+    /// Never held while the device works. They follow a write, so they are only sure to match under `changing`.
+    digests: Mutex<Digests>,
 }
 
 impl EntryFile {
@@ -35,83 +42,132 @@ impl EntryFile {
     pub(super) fn open(device: &Arc<Device>, name: String) -> Result<Arc<Self>, Error> {
         let file = device.dir.open_map(&name).map_err(Error::no_space_or(&*name))?;
         let sync = SharedSync::new(file.clone(), device.clone());
-        Ok(Arc::new(Self { name, file, sync, device: device.clone(), changing: Mutex::default() }))
+        Ok(Arc::new(Self {
+            name,
+            file,
+            sync,
+            device: device.clone(),
+            changing: Mutex::default(),
+            digests: Mutex::default(),
+        }))
     }
 
     /// Reads entries. Those that cannot be read are zeros, which counts as damage. Unless a bad sector is the cause, that
     /// also ends the engine, so nothing that follows from such damage reaches the disk.
     pub(crate) fn load(&self, offset: u64, buffer: &mut [u8]) {
-        if self.file.read_at(buffer, offset).is_ok() {
-            return;
-        }
-        let _changing = self.lock();
-        match self.read_blocks(offset, buffer.len()) {
-            Ok((start, blocks)) => {
-                buffer.copy_from_slice(&blocks[(offset - start) as usize..][..buffer.len()]);
+        let bytes = whole_blocks(offset..offset + buffer.len() as u64);
+        // Nearly all lookups need one block.
+        let blocks: &mut [Block] = match block_count(&bytes) {
+            1 => &mut [[0; BLOCK]],
+            count => &mut vec![[0; BLOCK]; count],
+        };
+        if !self.try_read(bytes.start, blocks) {
+            let _changing = self.lock();
+            if let Err(error) = self.read_checked(bytes.start, blocks) {
+                self.fail(&error);
+                blocks.fill([0; BLOCK]);
             }
-            Err(error) => {
-                self.device.fail(format!("reading {}: {error}", self.name));
-                buffer.fill(0);
-            }
         }
+        buffer.copy_from_slice(&blocks.as_flattened()[(offset - bytes.start) as usize..][..buffer.len()]);
     }
 
-    /// The whole blocks around these bytes, and where they begin. Replaces bad ones.
-    fn read_blocks(&self, offset: u64, length: usize) -> io::Result<(u64, Vec<u8>)> {
+    fn fail(&self, error: &io::Error) {
+        self.device.fail(format!("reading {}: {error}", self.name));
+    }
+
+    /// Returns whether the blocks can be read, and match their digests.
+    fn try_read(&self, start: u64, blocks: &mut [Block]) -> bool {
+        // An entry may span two blocks, and reads of one usually need no system call.
+        let at_once = if blocks.len() <= 2 { BLOCK } else { blocks.len() * BLOCK };
+        let mut pieces = (start..).step_by(at_once).zip(blocks.as_flattened_mut().chunks_mut(at_once));
+        pieces.all(|(offset, piece)| self.file.read_at(piece, offset).is_ok())
+            && (start..)
+                .step_by(BLOCK)
+                .zip(blocks)
+                .all(|(offset, block)| self.missed_digest(offset, block).is_none())
+    }
+
+    /// The digest that the block should have, if it has another.
+    fn missed_digest(&self, offset: u64, block: &Block) -> Option<Digest> {
+        let expected = self.digests().get(offset)?;
+        (expected != Digest::of(block, offset)).then_some(expected)
+    }
+
+    /// Reads blocks under the lock, and replaces those that are bad or outdated.
+    fn read_checked(&self, start: u64, blocks: &mut [Block]) -> io::Result<()> {
+        blocks.copy_from_slice(&self.read_blocks(start..start + blocks.len() as u64 * BLOCK_BYTES)?);
+        for (offset, block) in (start..).step_by(BLOCK).zip(blocks) {
+            let Some(expected) = self.missed_digest(offset, block) else { continue };
+            quoin_types::mark!("maps.block_differs_from_its_digest");
+            tracing::error!(
+                file = self.name,
+                offset,
+                "a block of a map is not what was last written there; the device may have dropped a write"
+            );
+            // Perhaps only the cache is wrong.
+            read_again(&*self.device.dir, &*self.file, block, offset)?;
+            expected.enforce(block, offset);
+            self.replace(offset, block)?;
+        }
+        Ok(())
+    }
+
+    /// Reads whole blocks under the lock, and replaces bad ones.
+    fn read_blocks(&self, bytes: Range<u64>) -> io::Result<Vec<Block>> {
         self.device.check()?;
-        let Range { start, end } = whole_blocks(offset..offset + length as u64);
-        let mut blocks = vec![0; (end - start) as usize];
-        for offset in read_around_bad_sectors(&*self.device.dir, &*self.file, &mut blocks, start)? {
+        let mut blocks = vec![[0; BLOCK]; block_count(&bytes)];
+        for offset in
+            read_around_bad_sectors(&*self.device.dir, &*self.file, blocks.as_flattened_mut(), bytes.start)?
+        {
             quoin_types::mark!("maps.bad_sector");
             tracing::error!(
                 file = self.name,
                 offset,
                 "a map has a bad sector; its entries need repair from other copies"
             );
-            self.file.write_at(&[0; BLOCK], offset)?;
-            self.sync.sync()?;
+            self.replace(offset, &[0; BLOCK])?;
         }
-        Ok((start, blocks))
+        Ok(blocks)
     }
 
-    /// Writes entries.
-    pub(crate) fn store(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let _changing = self.lock();
-        self.store_while_locked(offset, data)
+    fn replace(&self, offset: u64, block: &Block) -> io::Result<()> {
+        self.write(offset, std::slice::from_ref(block))?;
+        self.sync.sync()
     }
 
-    /// Writes these bytes in one call: the entries, each at its offset, and between them what is there. Returns `false`
-    /// and does nothing unless that is cached.
-    pub(crate) fn store_among_cached<'a>(
+    /// Writes entries, each at its offset, with one call for the blocks that have these bytes. Their other entries are
+    /// checked first, because the new digests vouch for those, too.
+    pub(crate) fn store<'a>(
         &self,
         bytes: Range<u64>,
-        entries: impl Iterator<Item = (u64, &'a EntryBytes)>,
-    ) -> io::Result<bool> {
-        let mut content = vec![0_u8; (bytes.end - bytes.start) as usize];
+        entries: impl IntoIterator<Item = (u64, &'a EntryBytes)>,
+    ) -> io::Result<()> {
+        let bytes = whole_blocks(bytes);
+        let mut blocks = vec![[0; BLOCK]; block_count(&bytes)];
         let _changing = self.lock();
-        // Reads of up to a block usually need no system call.
-        for (offset, piece) in (bytes.start..).step_by(BLOCK).zip(content.chunks_mut(BLOCK)) {
-            if !self.file.read_cached_at(piece, offset).unwrap_or(false) {
-                return Ok(false);
-            }
+        if !self.try_read(bytes.start, &mut blocks) {
+            self.read_checked(bytes.start, &mut blocks)?;
         }
         for (offset, entry) in entries {
-            content[(offset - bytes.start) as usize..][..ENTRY_BYTES].copy_from_slice(entry);
+            blocks.as_flattened_mut()[(offset - bytes.start) as usize..][..ENTRY_BYTES]
+                .copy_from_slice(entry);
         }
-        self.store_while_locked(bytes.start, &content).map(|()| true)
+        self.write(bytes.start, &blocks)
     }
 
-    fn store_while_locked(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    /// Writes whole blocks, whatever they have now.
+    pub(crate) fn overwrite(&self, offset: u64, content: &[u8]) -> io::Result<()> {
+        let (blocks, rest) = content.as_chunks();
+        assert!(offset.is_multiple_of(BLOCK_BYTES) && rest.is_empty(), "a part of a block");
+        let _changing = self.lock();
+        self.write(offset, blocks)
+    }
+
+    fn write(&self, offset: u64, blocks: &[Block]) -> io::Result<()> {
         self.device.check()?;
-        match self.file.write_at(data, offset) {
-            // The kernel has to read the rest of a block that is written in part.
-            Err(error) if is_device_error(&error) => {
-                let (start, mut blocks) = self.read_blocks(offset, data.len())?;
-                blocks[(offset - start) as usize..][..data.len()].copy_from_slice(data);
-                self.file.write_at(&blocks, start)
-            }
-            written => written,
-        }
+        self.file.write_at(blocks.as_flattened(), offset)?;
+        self.digests().written(offset, blocks);
+        Ok(())
     }
 
     /// Has all blocks of the range written with the changed ones, so that the device gets one request instead of several.
@@ -124,8 +180,8 @@ impl EntryFile {
         // Before the lock, because others may need that while the device works.
         self.read_in(bytes.clone());
         let _changing = self.lock();
-        let (mut offset, blocks) = self.read_blocks(bytes.start, (bytes.end - bytes.start) as usize)?;
-        for run in blocks.as_chunks::<BLOCK>().0.chunk_by(|a, b| is_zeros(a) == is_zeros(b)) {
+        let mut offset = bytes.start;
+        for run in self.read_blocks(bytes)?.chunk_by(|a, b| is_zeros(a) == is_zeros(b)) {
             if !is_zeros(&run[0]) {
                 self.file.write_at(run.as_flattened(), offset)?;
             }
@@ -142,9 +198,14 @@ impl EntryFile {
         self.file.prefetch(bytes);
     }
 
-    /// Waits until the range is cached.
+    /// Waits until the range is cached. It may be out of use by now, so it is not compared with its digests.
     pub(super) fn read_in(&self, bytes: Range<u64>) {
-        self.load(bytes.start, &mut vec![0; (bytes.end - bytes.start) as usize]);
+        if self.file.read_at(&mut vec![0; (bytes.end - bytes.start) as usize], bytes.start).is_err() {
+            let _changing = self.lock();
+            if let Err(error) = self.read_blocks(whole_blocks(bytes)) {
+                self.fail(&error);
+            }
+        }
     }
 
     /// Decodes entries that were loaded from this offset, each with its index. A few damaged ones are read from the device
@@ -202,18 +263,27 @@ impl EntryFile {
     /// Gives an unused range its blocks and its content.
     pub(super) fn initialize(&self, offset: u64, content: &[u8]) -> Result<(), Error> {
         self.allocate(offset, content.len() as u64)?;
-        self.store(offset, content).map_err(Error::no_space_or(&*self.name))
+        self.overwrite(offset, content).map_err(Error::no_space_or(&*self.name))
     }
 
     /// Gives the blocks of an unused range back to the filesystem.
     pub(crate) fn punch(&self, bytes: Range<u64>) -> io::Result<()> {
         let _changing = self.lock();
+        self.digests().forget(bytes.clone());
         self.file.punch(bytes.start, bytes.end - bytes.start)
+    }
+
+    pub(crate) fn digests(&self) -> MutexGuard<'_, Digests> {
+        self.digests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn block_count(bytes: &Range<u64>) -> usize {
+    ((bytes.end - bytes.start) / BLOCK_BYTES) as usize
 }
 
 fn whole_blocks(bytes: Range<u64>) -> Range<u64> {

@@ -9,6 +9,7 @@ use crate::bitmap::Bitmap;
 use crate::format::checkpoint::{ChunkEntries, ReplicaState};
 use crate::format::entry::Entry;
 use crate::format::{FORMAT_VERSION, Salt, check_map_version};
+use crate::maps::digests::Digests;
 use crate::maps::entry_file::EntryFile;
 use crate::maps::map_file::{
     CHUNK_BYTES, CHUNK_ENTRIES, HEADER_BYTES, MapFile, PREFETCH_CHUNKS, bytes_of, chunk_offset, chunks_of,
@@ -17,6 +18,7 @@ use crate::maps::map_file::{
 use crate::maps::uncached::MapRead;
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 use std::ops::Range;
+use std::sync::MutexGuard;
 
 const MAGIC: &[u8; 8] = b"QUOINMAP";
 
@@ -198,6 +200,10 @@ impl ExtentMap {
         if let Some(bound) = self.version_bounds.get_mut(chunk as usize) {
             *bound = version;
         }
+    }
+
+    pub(crate) fn digests(&self) -> MutexGuard<'_, Digests> {
+        self.file.map.digests()
     }
 
     /// Until a chunk has been read, it may have data.

@@ -4,6 +4,7 @@
 use crate::format::checkpoint::ListedEntry;
 use crate::format::entry::{Cell, ENTRY_BYTES, Entry, MapId};
 use crate::format::{BLOCK, Salt};
+use crate::maps::digests::Digests;
 use crate::maps::entry_file::EntryFile;
 use crate::space::slots::Slot;
 use crate::write_back::WriteBack;
@@ -166,12 +167,14 @@ pub(super) fn chunk_offset(chunk: u32) -> u64 {
 /// Reads the entries of one chunk that are not empty, `None` for damaged ones. Does not change the file.
 pub(crate) fn read_chunk(
     file: &dyn File,
+    digests: &Digests,
     salt: Salt,
     replica: ReplicaId,
     chunk: u32,
 ) -> io::Result<Vec<(ExtentIndex, Option<Cell>)>> {
     let mut buffer = vec![0; CHUNK_BYTES as usize];
     file.read_at(&mut buffer, chunk_offset(chunk))?;
+    digests.enforce(chunk_offset(chunk), &mut buffer);
     let entries = (chunk * CHUNK_ENTRIES..).map(ExtentIndex).zip(buffer.chunks_exact(ENTRY_BYTES));
     let decode = |(extent, bytes): (ExtentIndex, &[u8])| {
         (extent, Cell::decode(bytes, salt, MapId::live(replica), extent))

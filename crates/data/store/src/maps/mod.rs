@@ -1,6 +1,7 @@
 //! Where each extent is: a replica's live map, the layers that its snapshots keep, and lookups through them.
 
 pub(crate) mod borrowing;
+pub(crate) mod digests;
 pub(crate) mod entry_file;
 pub(crate) mod layer;
 pub(crate) mod layer_index;

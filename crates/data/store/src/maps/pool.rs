@@ -7,6 +7,7 @@
 use crate::device::Device;
 use crate::format::entry::{Cell, ENTRY_BYTES, EntryBytes, MapId};
 use crate::format::{BLOCK, FORMAT_VERSION, Salt, check_map_version};
+use crate::maps::digests::Digests;
 use crate::maps::entry_file::EntryFile;
 use crate::maps::uncached::MapRead;
 use crate::write_back::WriteBack;
@@ -259,8 +260,9 @@ impl Pool {
         cell: Cell,
     ) -> Result<(), Error> {
         self.dirty = true;
+        let offset = chunk.entry_offset(extent);
         self.map
-            .store(chunk.entry_offset(extent), &cell.encode(self.salt, map, extent))
+            .store(offset..offset + ENTRY_BYTES as u64, [(offset, &cell.encode(self.salt, map, extent))])
             .map_err(Error::io(NAME))
     }
 
@@ -304,6 +306,7 @@ pub(crate) fn load_chunk(
 /// As [`load_chunk`], without ever changing the file.
 pub(crate) fn read_chunk(
     file: &dyn File,
+    digests: &Digests,
     salt: Salt,
     map: MapId,
     number: u32,
@@ -311,6 +314,7 @@ pub(crate) fn read_chunk(
 ) -> io::Result<Vec<(ExtentIndex, Option<Cell>)>> {
     let mut buffer = vec![0; CHUNK_BYTES];
     file.read_at(&mut buffer, place.byte_offset())?;
+    digests.enforce(place.byte_offset(), &mut buffer);
     let extents = (number * CHUNK_ENTRIES..).map(ExtentIndex).zip(buffer.chunks_exact(ENTRY_BYTES));
     let cells = extents.map(|(extent, bytes)| (extent, Cell::decode(bytes, salt, map, extent)));
     Ok(cells.filter(|(_, cell)| *cell != Some(Cell::Empty)).collect())
@@ -328,13 +332,12 @@ pub(crate) fn store(
         })
     };
     let bytes_of = |run: &[(u64, EntryBytes)]| run[0].0..run[0].0 + (run.len() * ENTRY_BYTES) as u64;
-    // Otherwise the kernel would read the blocks one after another, and lock the file against the engine's owner meanwhile.
+    // Otherwise the blocks would be read one after another, with the file locked against the engine's owner meanwhile.
     let mut read = MapRead::default();
     runs().for_each(|run| read.add(file, bytes_of(run)));
     read.run();
     for run in runs() {
-        let content: Vec<EntryBytes> = run.iter().map(|(_, entry)| *entry).collect();
-        file.store(run[0].0, content.as_flattened())?;
+        file.store(bytes_of(run), run.iter().map(|(offset, entry)| (*offset, entry)))?;
         write_back.map_changed(None, file, bytes_of(run));
     }
     Ok(())

@@ -4,9 +4,10 @@
 use crate::Error;
 use crate::format::Salt;
 use crate::format::checkpoint::{LayerState, ReplicaState};
-use crate::format::entry::{Cell, Entry, Layer, MapId};
+use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
 use crate::format::record::{Body, Record};
 use crate::format::validate::{LAYER_MAX, is_segment};
+use crate::maps::digests::{Digests, SavedDigests};
 use crate::maps::pool;
 use crate::maps::{live_map, map_file};
 use crate::offline::Offline;
@@ -29,6 +30,8 @@ pub(crate) struct Replayed {
     /// Ranges of the live map that the journal zeroes as a whole, and the versions. They concern entries that are not
     /// in `changes`.
     zeroed: Vec<(Range<u32>, Version)>,
+    /// Those of the live map.
+    digests: Digests,
 }
 
 /// A piece of a map that is checked at once: a chunk of the live map or of a layer.
@@ -63,13 +66,14 @@ pub(crate) struct ReplayedDisk {
     unapplied: BTreeMap<Slot, u16>,
     /// How many slots the disk has.
     slots: u64,
+    pub(crate) pool_digests: Digests,
 }
 
 impl ReplayedDisk {
     /// The replicas of a checkpoint, on a disk with this many slots.
     pub(crate) fn of(states: &[ReplicaState], salt: Salt, slots: u64) -> Self {
         let replicas = states.iter().map(|state| (state.id, Replayed::of(state, salt))).collect();
-        Self { replicas, unapplied: BTreeMap::new(), slots }
+        Self { replicas, unapplied: BTreeMap::new(), slots, pool_digests: Digests::default() }
     }
 
     /// Applies a record; `None` if it does not fit the replicas.
@@ -103,6 +107,17 @@ impl ReplayedDisk {
         self.unapplied.get(&slot).copied().unwrap_or(0)
     }
 
+    /// E11: takes the summary's digests, as a start does.
+    pub(crate) fn restore_digests(&mut self, mut saved: SavedDigests, has_replayed: bool) {
+        self.pool_digests = saved.pool;
+        for (id, found) in &mut self.replicas {
+            found.digests = saved.live.remove(id).unwrap_or_default();
+            if has_replayed {
+                found.forget_changed_blocks(&mut self.pool_digests);
+            }
+        }
+    }
+
     /// Removes replicas that were dropped.
     pub(crate) fn forget_dropped(&mut self) {
         self.replicas.retain(|_, found| !found.is_dropped);
@@ -111,7 +126,14 @@ impl ReplayedDisk {
 
 impl Replayed {
     fn new(state: ReplicaState, is_new: bool) -> Self {
-        Self { state, is_new, is_dropped: false, changes: BTreeMap::new(), zeroed: Vec::new() }
+        Self {
+            state,
+            is_new,
+            is_dropped: false,
+            changes: BTreeMap::new(),
+            zeroed: Vec::new(),
+            digests: Digests::default(),
+        }
     }
 
     /// A replica of a checkpoint.
@@ -173,6 +195,29 @@ impl Replayed {
         Some(())
     }
 
+    /// Drops the digests of blocks that the last process may have written after its checkpoint.
+    fn forget_changed_blocks(&mut self, pool_digests: &mut Digests) {
+        let changed = |layer| {
+            let all = self.changes.range((layer, ExtentIndex::ZERO)..=(layer, ExtentIndex(u32::MAX)));
+            all.map(|((_, extent), _)| *extent)
+        };
+        let zeroed = self.zeroed.iter().map(|(extents, _)| extents.clone());
+        for extents in changed(Layer::LIVE).map(|extent| extent.0..extent.0 + 1).chain(zeroed) {
+            self.digests.forget(map_file::bytes_of(extents));
+        }
+        for state in &self.state.layers {
+            let places = BTreeMap::from_iter(state.chunks.iter().copied());
+            // Changes to extents that were folded later are not listed.
+            let last_folded = state.folded.0.checked_sub(1).map(ExtentIndex);
+            for extent in changed(state.layer).chain(last_folded) {
+                if let Some(place) = places.get(&(extent.0 / pool::CHUNK_ENTRIES)) {
+                    let offset = place.entry_offset(extent);
+                    pool_digests.forget(offset..offset + ENTRY_BYTES as u64);
+                }
+            }
+        }
+    }
+
     fn has_layer(&self, layer: Layer) -> bool {
         layer == Layer::LIVE || self.state.layers.iter().any(|state| state.layer == layer)
     }
@@ -209,15 +254,16 @@ impl Replayed {
     pub(crate) fn cells(
         &self,
         disk: &Offline,
+        pool_digests: &Digests,
         live: Option<&dyn File>,
         piece: Piece,
     ) -> Result<BTreeMap<ExtentIndex, Option<Cell>>, Error> {
         let mut cells = BTreeMap::new();
         let id = MapId { replica: self.state.id, layer: piece.layer };
         if piece.layer != Layer::LIVE {
-            cells.extend(self.layer_cells(disk, id, piece)?);
+            cells.extend(self.layer_cells(disk, pool_digests, id, piece)?);
         } else if let Some(file) = live.filter(|_| self.has_stored(piece.number)) {
-            let read = map_file::read_chunk(file, disk.salt, id.replica, piece.number);
+            let read = map_file::read_chunk(file, &self.digests, disk.salt, id.replica, piece.number);
             cells.extend(read.map_err(Error::io(live_map::file_name(id.replica)))?);
         }
         if piece.layer == Layer::LIVE {
@@ -245,13 +291,14 @@ impl Replayed {
     fn layer_cells(
         &self,
         disk: &Offline,
+        digests: &Digests,
         id: MapId,
         piece: Piece,
     ) -> Result<Vec<(ExtentIndex, Option<Cell>)>, Error> {
         let state = self.state.layers.iter().find(|state| state.layer == piece.layer);
         let place = state.and_then(|state| state.chunks.iter().find(|(number, _)| *number == piece.number));
         let (Some(state), Some((number, place))) = (state, place) else { return Ok(Vec::new()) };
-        let read = pool::read_chunk(&*disk.layers_file()?, disk.salt, id, *number, *place);
+        let read = pool::read_chunk(&*disk.layers_file()?, digests, disk.salt, id, *number, *place);
         let read = read.map_err(Error::io(pool::NAME))?;
         Ok(read.into_iter().filter(|(extent, _)| *extent >= state.folded).collect())
     }

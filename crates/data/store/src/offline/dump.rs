@@ -50,11 +50,12 @@ pub fn dump(dir: &Arc<dyn Dir>, out: &mut dyn fmt::Write) -> Result<(), Error> {
     }
     writeln!(out, "journal: ends at {}; durable at least to {}", reader.end(), reader.durable)
         .map_err(text)?;
-    for found in offline.replay(&mut Report::default())?.replicas.into_values() {
+    let replayed = offline.replay(&mut Report::default())?;
+    for found in replayed.replicas.into_values() {
         write!(out, "{}", ReplicaLines(&found.state)).map_err(text)?;
         let file = offline.map_file(&found)?;
         for piece in found.pieces() {
-            for (extent, cell) in found.cells(&offline, file.as_deref(), piece)? {
+            for (extent, cell) in found.cells(&offline, &replayed.pool_digests, file.as_deref(), piece)? {
                 writeln!(out, "  {}extent {extent}: {}", LayerPrefix(piece.layer), CellText(cell))
                     .map_err(text)?;
             }

@@ -12,6 +12,7 @@ use crate::format::starts::{self, Starts};
 use crate::format::{BLOCK, DiskFormat, Salt};
 use crate::journal::reader::Reader;
 use crate::journal::ring::Ring;
+use crate::maps::digests::SavedDigests;
 use crate::maps::live_map;
 use crate::maps::pool;
 use crate::offline::dry_run::{Piece, Replayed, ReplayedDisk};
@@ -129,7 +130,8 @@ impl Offline {
             self.salt,
             self.identity.capacity_bytes / EXTENT_BYTES,
         );
-        let applied = SummaryFiles::new(self.dir.clone(), self.salt).applied();
+        let summaries = SummaryFiles::new(self.dir.clone(), self.salt);
+        let applied = summaries.applied();
         report.end = journal_end::find_end(self.reader(), applied, &*self.dir, &*self.data)?;
         report.records = report.end.0 - self.checkpoint.lsn.0;
         let mut reader = self.reader();
@@ -145,6 +147,9 @@ impl Offline {
             }
         }
         replicas.forget_dropped();
+        if let Some((summary, _)) = summaries.read(&self.checkpoint).filter(|_| applied <= report.end) {
+            replicas.restore_digests(SavedDigests::new(summary.digests), report.records > 0);
+        }
         report.verified_bytes += reader.position - self.checkpoint.position;
         Ok(replicas)
     }
@@ -203,7 +208,7 @@ impl Offline {
             };
             for piece in found.pieces() {
                 progress(Progress { verified_bytes: report.verified_bytes, done, total });
-                match found.cells(self, file.as_deref(), piece) {
+                match found.cells(self, &all.pool_digests, file.as_deref(), piece) {
                     Ok(cells) => self.check_cells(all, found, piece, cells, &mut owners, report),
                     Err(error) => report.add(Part::Map, error)?,
                 }

@@ -57,7 +57,7 @@ impl Engine {
         let whole = Reader::new(ring.clone(), self.salt, &start);
         let end = journal_end::find_end(whole, self.summaries.applied(), &*self.dir, &*self.data)?;
         let summary = uses_summary.then(|| self.summaries.load(&start, end)).flatten();
-        let kept = summary.map(|summary| self.restore_summary(summary));
+        let rest = summary.map(|summary| self.restore_summary(summary));
         let mut reader = Reader::new(ring, self.salt, &start);
         reader.limit = end;
         let slots = self.replay(&mut reader, opened)?;
@@ -65,8 +65,9 @@ impl Engine {
         let layers = self.replicas.end_recovery().flat_map(|gone| gone.layer_maps.into_values());
         layers.flat_map(LayerMap::into_chunks).for_each(|chunk| self.pool.release(chunk));
         self.pool.end_recovery();
-        match kept {
-            Some(kept) => {
+        match rest {
+            Some((kept, digests)) => {
+                self.restore_digests(digests, end > start.lsn);
                 self.restore_layers(&kept, None)?;
                 self.claim_replayed(&slots);
                 self.begin_survey();

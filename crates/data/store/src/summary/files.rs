@@ -72,6 +72,14 @@ impl SummaryFiles {
             self.discard();
             return None;
         }
+        let (summary, end) = self.read(checkpoint)?;
+        // A start should not wait for a new first frame.
+        self.end = Some(SummaryEnd { limit: end.limit.max(end.offset + 1), ..end });
+        Some(summary)
+    }
+
+    /// Finds the frames of this checkpoint, without changing anything.
+    pub(crate) fn read(&self, checkpoint: &Checkpoint) -> Option<(Summary, SummaryEnd)> {
         let beginning = |(index, file): (usize, Arc<dyn File>)| {
             let header = header_at(&*file, FIRST_FRAME)?;
             let age = checkpoint.number.checked_sub(header.number.get())?;
@@ -79,11 +87,7 @@ impl SummaryFiles {
         };
         let mut beginnings: Vec<_> = self.existing().filter_map(beginning).collect();
         beginnings.sort_by_key(|(age, _)| *age);
-        let (summary, end) =
-            beginnings.into_iter().find_map(|(age, end)| self.read_frames(end, age, checkpoint))?;
-        // A start should not wait for a new first frame.
-        self.end = Some(SummaryEnd { limit: end.limit.max(end.offset + 1), ..end });
-        Some(summary)
+        beginnings.into_iter().find_map(|(age, end)| self.read_frames(end, age, checkpoint))
     }
 
     /// Reads the frames of a checkpoint and of the `age` ones before it.

@@ -1,7 +1,7 @@
 //! The summary: what the engine keeps in memory about the maps, saved with each checkpoint so that a start need not read
-//! them (E10).
+//! them (E10), and still notices outdated entries (E11).
 //!
-//! It is only a cache. Without one that belongs to its checkpoint, a start reads all maps. So it needs no new disk format,
+//! Without one that belongs to its checkpoint, a start reads all maps and trusts them. So it needs no new disk format,
 //! and older versions simply ignore it.
 //!
 //! It is taken from the state after the last appended record, although the checkpoint covers fewer. So it may name more
@@ -12,7 +12,9 @@ pub(crate) mod files;
 use crate::Engine;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::summary::{KeptEntries, SlotCount, SlotGroup, Summary, VersionBound};
+use crate::maps::digests::SavedDigests;
 use crate::maps::layer::Chunk;
+use crate::maps::map_file::bytes_of;
 use crate::maps::pool::PoolChunk;
 use crate::maps::replica::Replica;
 use files::SummaryWrite;
@@ -41,11 +43,12 @@ impl Engine {
             .map(|(group, words)| SlotGroup { group: group.into(), words: words.map(Into::into) })
             .collect();
         self.replicas.values_mut().for_each(|replica| add_replica(replica, all, &mut frame.items));
+        self.pool.file().digests().take_changed(None, all, &mut frame.items.digests);
         Some(frame)
     }
 
     /// Takes over what a summary says about slots and live maps, before the journal is replayed. Returns the rest.
-    pub(crate) fn restore_summary(&mut self, summary: Summary) -> KeptByPlace {
+    pub(crate) fn restore_summary(&mut self, summary: Summary) -> (KeptByPlace, SavedDigests) {
         for SlotGroup { group, words } in summary.slots {
             self.space.slots_mut().restore(group.get(), words.map(Into::into));
         }
@@ -61,7 +64,23 @@ impl Engine {
             }
         }
         self.replicas.values_mut().for_each(|replica| replica.map.assume_data());
-        KeptByPlace::new(summary.kept, self.pool.chunk_count())
+        (KeptByPlace::new(summary.kept, self.pool.chunk_count()), SavedDigests::new(summary.digests))
+    }
+
+    /// E11: takes over the digests, after the replay. Entries are only stored along with records. So the files can only
+    /// have changed since the checkpoint if records follow it, and only where replay has stored or deferred an entry.
+    pub(crate) fn restore_digests(&self, mut saved: SavedDigests, has_replayed: bool) {
+        self.pool.file().digests().restore(saved.pool);
+        for replica in self.replicas.values() {
+            let mut digests = saved.live.remove(&replica.id).unwrap_or_default();
+            if has_replayed {
+                let (_, deferred) = replica.map.state();
+                for (extent, _) in deferred.iter().flat_map(|entries| entries.iter()) {
+                    digests.forget(bytes_of(extent.0..extent.0 + 1));
+                }
+            }
+            replica.map.digests().restore(digests);
+        }
     }
 }
 
@@ -74,6 +93,7 @@ fn add_replica(replica: &mut Replica, all: bool, items: &mut Summary) {
     for (chunk, version) in replica.map.take_bounds(all) {
         items.bounds.push(VersionBound { replica: id, chunk: chunk.into(), version: version.0.into() });
     }
+    replica.map.digests().take_changed(Some(replica.id), all, &mut items.digests);
     for map in replica.layer_maps.values_mut() {
         map.take_changed(all, |Chunk { place, present, slots, borrowing }| {
             let [present, slots, borrowing] = [present, slots, borrowing].map(Into::into);

@@ -234,7 +234,7 @@ impl WriteBack {
             content[(extent.0 - first) as usize * ENTRY_BYTES..][..ENTRY_BYTES].copy_from_slice(entry);
         }
         let bytes = bytes_of(first..first + CHUNK_ENTRIES);
-        map.store(bytes.start, &content)?;
+        map.overwrite(bytes.start, &content)?;
         Ok(bytes)
     }
 }
@@ -252,16 +252,7 @@ fn update(map: &EntryFile, entries: &[ListedEntry]) -> io::Result<Range<u64>> {
     let are_close =
         |a: &ListedEntry, b: &ListedEntry| bytes(b).start / BLOCK_BYTES <= bytes(a).end.div_ceil(BLOCK_BYTES);
     for close in entries.chunk_by(are_close) {
-        let whole = span(close);
-        let has_gaps = whole.end - whole.start > (close.len() * ENTRY_BYTES) as u64;
-        let placed = close.iter().map(|entry| (bytes(entry).start, &entry.1));
-        if has_gaps && map.store_among_cached(whole, placed)? {
-            continue;
-        }
-        for neighbours in close.chunk_by(|a, b| a.0.0 + 1 == b.0.0) {
-            let content: Vec<_> = neighbours.iter().map(|(_, entry)| *entry).collect();
-            map.store(span(neighbours).start, content.as_flattened())?;
-        }
+        map.store(span(close), close.iter().map(|entry| (bytes(entry).start, &entry.1)))?;
     }
     Ok(all)
 }

@@ -5,6 +5,7 @@ mod blocks;
 mod borrowing;
 mod common;
 mod deferred;
+mod dropped_writes;
 mod failing_devices;
 mod faults;
 mod in_flight;

@@ -23,6 +23,12 @@ fn summaries(dir: &MemDir) -> Vec<String> {
     dir.list().unwrap().into_iter().filter(|name| name.starts_with("summary")).collect()
 }
 
+/// Gives a stopped disk a summary without digests, as after an upgrade.
+fn forget_digests(dir: &MemDir) {
+    remove_summaries(dir);
+    open(dir).shutdown().unwrap();
+}
+
 #[test]
 fn what_a_start_reads_of_the_maps_does_not_grow_with_them() {
     let bytes_read = [20, 200].map(|places| {
@@ -142,6 +148,7 @@ fn a_map_that_contradicts_the_summary_ends_the_engine_and_is_then_read_whole() {
     engine.zero(ONE, Seq(3), 0, EXTENT).unwrap();
     checkpoint(&mut engine);
     engine.shutdown().unwrap();
+    forget_digests(&dir);
     overwrite(&dir, "map.1", 0, &former);
     assert!(matches!(try_open(Arc::new(dir.clone()), 1), Err(Error::Corrupt { .. })));
     assert!(start(Arc::new(dir), 1).unwrap().1.has_read_maps);
@@ -170,11 +177,15 @@ fn an_entry_that_a_layer_has_lost_never_shows_newer_data() {
     let former = bytes_of(&dir, "layers");
     write_each(&mut engine, [1], 9);
     engine.shutdown().unwrap();
-    overwrite(&dir, "layers", 0, &former);
-    for round in 0..3 {
-        summaries(&dir).iter().filter(|_| round == 2).for_each(|name| dir.remove(name).unwrap());
-        let read = open(&dir).read(ONE, View::Snapshot(SnapshotId(3)), EXTENT, 4096).map(drop);
-        assert!(matches!(read, Err(Error::Corrupt { .. })));
+    let without_digests = dir.crash(1);
+    forget_digests(&without_digests);
+    for dir in [dir, without_digests] {
+        overwrite(&dir, "layers", 0, &former);
+        for round in 0..3 {
+            summaries(&dir).iter().filter(|_| round == 2).for_each(|name| dir.remove(name).unwrap());
+            let read = open(&dir).read(ONE, View::Snapshot(SnapshotId(3)), EXTENT, 4096).map(drop);
+            assert!(matches!(read, Err(Error::Corrupt { .. })));
+        }
     }
 }
 

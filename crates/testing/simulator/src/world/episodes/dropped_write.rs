@@ -1,6 +1,6 @@
-//! V1, V2: a disk drops a write to a map, so that an old entry with a right checksum stays. A comparison must find that,
-//! and repair it if the other copies show what is right. Nobody reads the extent until then, because that copy would
-//! serve its old content.
+//! E11, V1, V2: a disk drops a write to a map, so that an old entry with a right checksum stays. Its node must never serve
+//! that. If the node has also lost its summary, it cannot know. Then a comparison must find the entry, and repair it if the
+//! other copies show what is right. Nobody reads the extent until then.
 
 use super::Subject;
 use crate::queue::SECOND;
@@ -9,6 +9,7 @@ use crate::world::World;
 use crate::world::nbd_client::Command;
 use crate::world::rot::Place;
 use quoin_api::v1::Comparison;
+use quoin_disk::Dir;
 use quoin_store::View;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex};
 use std::collections::BTreeSet;
@@ -24,9 +25,16 @@ impl World {
             if is_new { Command::Write } else { self.fault_random.pick(&[Command::Write, Command::Trim]) };
         self.change_all(subject, place, command)?;
         let has_own_slot = is_new || self.stored_entry(place).is_some_and(|new| new.slot() == old.slot());
-        self.observer.harm.outdated_maps.insert(place.replica);
+        let has_digests = self.fault_random.one_in(2);
+        if !has_digests {
+            self.restart_without_summary(place.node)?;
+            self.observer.harm.outdated_maps.insert(place.replica);
+        }
         self.observer.harm.damaged(id, place.offset..place.offset + EXTENT_BYTES, place.replica);
         self.replace_entry(place, &old);
+        if has_digests && self.fault_random.one_in(2) {
+            self.read_all(subject)?;
+        }
 
         // After another write, the versions are equal again. The checker reads a new source from any copy.
         let is_hidden = has_own_slot && self.fault_random.one_in(3);
@@ -37,7 +45,7 @@ impl World {
         let snapshot = if is_read_at_once { None } else { self.maybe_snapshot(subject, "with-difference")? };
         let found = self.compare_in_some_way(subject)?;
         if !found.undecided.is_empty() {
-            if !is_hidden || subject.nodes.len() > 2 {
+            if has_digests || !is_hidden || subject.nodes.len() > 2 {
                 return Err(format!("the copies show which is right, but the comparison says {found:?}"));
             }
             self.delete_named_snapshots(id, &["with-difference".to_owned()])?;
@@ -49,6 +57,17 @@ impl World {
                 && views.iter().flatten().all(|view| world.copies_agree(subject, *view, place.extent))
         })?;
         self.read_all(subject)
+    }
+
+    fn restart_without_summary(&mut self, node: usize) -> Result<(), String> {
+        self.stop_node(node);
+        let files = self.nodes[node].disk.files();
+        let names = files.list().map_err(|error| error.to_string())?;
+        for name in names.iter().filter(|name| name.starts_with("summary.")) {
+            files.remove(name).map_err(|error| error.to_string())?;
+        }
+        self.resume_node(node);
+        self.await_all_copies()
     }
 
     /// Changes an extent in this way, and writes to all others, so that their entries go to the map.
