@@ -4,6 +4,7 @@
 use crate::fstab;
 use quoin_attach::device::Backend;
 use quoin_attach::mounts::Table;
+use quoin_input::fstab::Entry;
 use rustix::fs::{major, minor};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -27,7 +28,7 @@ fn without_links(path: &Path) -> Option<PathBuf> {
 /// What is known about this machine's storage.
 pub(crate) struct System {
     mounts: Table,
-    fstab: Vec<fstab::Entry>,
+    fstab: Vec<Entry>,
     /// The kernel's directory with a link to each block device, by its number.
     devices: PathBuf,
 }
@@ -155,7 +156,11 @@ mod tests {
         }
         symlink("../../zram0", dir.join("dm-0/slaves/zram0")).unwrap();
         let fstab = "#/srv/disk.img /a ext4 loop\n/srv/my\\040disk.img /b ext4 loop\n/var/tmp/disk.img /c ext4 loop\n";
-        System { mounts: Table::parse(MOUNTS), fstab: fstab::parse(fstab), devices: dir.to_owned() }
+        System {
+            mounts: Table::parse(MOUNTS),
+            fstab: quoin_input::fstab::parse(fstab),
+            devices: dir.to_owned(),
+        }
     }
 
     #[track_caller]

@@ -4,6 +4,7 @@
 //! wiped. An error continues "cannot read FILE: ".
 
 mod encoding;
+pub mod fstab;
 mod place;
 
 pub use place::place;

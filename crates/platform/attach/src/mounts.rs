@@ -4,6 +4,7 @@
 
 use crate::Error;
 use crate::device::Device;
+use quoin_input::fstab::unescaped;
 use rustix::fs::{CWD, Dir, IFlags, Mode, OFlags};
 use rustix::mount::{self, MoveMountFlags, OpenTreeFlags, UnmountFlags};
 use std::path::{Path, PathBuf};
@@ -181,25 +182,6 @@ pub fn seal(point: &Path, is_sealed: bool) -> io::Result<bool> {
     rustix::fs::fsync(&directory)?;
     // The first two are `.` and `..`.
     Ok(Dir::read_from(&directory)?.nth(2).is_none())
-}
-
-/// Decodes `\040` and the like, which stand for characters that would end a field.
-pub fn unescaped(field: &str) -> String {
-    let mut parts = field.split('\\');
-    let mut text = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.split_at_checked(3).map(|(digits, rest)| (u8::from_str_radix(digits, 8), rest)) {
-            Some((Ok(byte), rest)) => {
-                text.push(char::from(byte));
-                text.push_str(rest);
-            }
-            _ => {
-                text.push('\\');
-                text.push_str(part);
-            }
-        }
-    }
-    text
 }
 
 #[cfg(test)]

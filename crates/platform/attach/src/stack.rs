@@ -4,8 +4,9 @@
 
 use crate::device::{Device, Places};
 use crate::filesystem::system;
-use crate::mounts::{self, Mount, Table, unescaped};
+use crate::mounts::{self, Mount, Table};
 use crate::users::{entries, name};
+use quoin_input::fstab::unescaped;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};

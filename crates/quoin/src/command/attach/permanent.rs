@@ -2,9 +2,10 @@
 
 use crate::command::install::output_of;
 use crate::failure::Failure;
-use crate::fstab::{self, Entry};
+use crate::fstab;
 use crate::systemd::{self, systemctl};
 use quoin_attach::mounts;
+use quoin_input::fstab::Entry;
 use std::path::Path;
 
 /// The type in such a line, for which `mount` runs [`HELPER`].

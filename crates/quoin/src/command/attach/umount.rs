@@ -6,12 +6,13 @@ use super::permanent::{self, SOURCE_PREFIX};
 use super::temporary::{self, ManagerArgs};
 use crate::common_args::Output;
 use crate::failure::{Failure, Kind};
-use crate::fstab::{self, Entry};
+use crate::fstab;
 use crate::view::Report;
 use clap::Args;
 use quoin_attach::device::Attached;
 use quoin_attach::freeze::Target;
 use quoin_attach::mounts;
+use quoin_input::fstab::Entry;
 use std::path::Path;
 use tokio::task::spawn_blocking;
 

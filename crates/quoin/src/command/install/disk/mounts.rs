@@ -5,8 +5,9 @@ use crate::command::install::record::Disk;
 use crate::command::install::service::Service;
 use crate::failure::Failure;
 use crate::files::cannot;
-use crate::fstab::{self, Entry};
+use crate::fstab;
 use quoin_attach::mounts::Table;
+use quoin_input::fstab::Entry;
 use std::path::{Path, PathBuf};
 
 /// The type of a directory's entry.
