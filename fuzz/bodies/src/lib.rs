@@ -11,6 +11,7 @@ mod edits;
 mod encodings;
 mod exercise;
 mod frames;
+mod fstab;
 mod identity;
 mod iscsi_login;
 mod iscsi_session;
@@ -29,7 +30,7 @@ mod texts;
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of the files in `/fuzz/fuzz_targets` and of the directories in `/fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 23] = [
+pub const TARGETS: [(&str, Body); 24] = [
     ("superblock", disk::superblock),
     ("checkpoint", disk::checkpoint),
     ("journal", disk::journal),
@@ -53,6 +54,7 @@ pub const TARGETS: [(&str, Body); 23] = [
     ("manager_command", managers::command),
     ("texts", texts::texts),
     ("encodings", encodings::encodings),
+    ("fstab", fstab::fstab),
 ];
 
 /// Runs one target on one input.

@@ -187,6 +187,11 @@ fn encodings() {
 }
 
 #[test]
+fn fstab() {
+    smoke("fstab", 5000);
+}
+
+#[test]
 fn each_target_has_a_program() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz_targets");
     for (target, _) in TARGETS {
