@@ -1,6 +1,6 @@
 //! Reads the files that users name: up to a limit, and in the encodings in which editors and shells save them.
 //!
-//! It does not parse them. Any of them may have a secret, so no error repeats their content, and their buffers are
+//! It parses only [`fstab`]. Any of them may have a secret, so no error repeats their content, and their buffers are
 //! wiped. An error continues "cannot read FILE: ".
 
 mod encoding;
