@@ -139,8 +139,11 @@ fn rot_is_found_and_repaired_under_clients_that_notice_nothing() {
     // Damage in the unused part: every extent is found and repaired.
     let disk = Disk::of(&dev, 1);
     let cold: Vec<u64> = cold_extents().step_by(16).collect();
-    for (index, extent) in (0..).zip(&cold) {
-        if index % 3 == 0 { disk.rot_entry(*extent) } else { disk.rot_block(*extent, index % 16) }
+    // The entries come first, because the repair of a neighbour would write their block again from the node's cache.
+    cold.iter().step_by(3).for_each(|extent| disk.rot_entry(*extent));
+    until_metric(&dev, 1, "damage_found_total", |damage| damage >= cold.len().div_ceil(3) as f64);
+    for (index, extent) in (0..).zip(&cold).filter(|(index, _)| index % 3 != 0) {
+        disk.rot_block(*extent, index % 16);
     }
     let found = cold.len() as f64;
     until_metric(&dev, 1, "damage_found_total", |damage| damage >= found);

@@ -224,10 +224,13 @@ impl EntryFile {
                 let is_reread = !is_zeros(bytes) && rereads.next().is_some();
                 // In any case, lookups must not find a copy from before the damage. The kernel drops only whole pages.
                 let dropped = if is_reread { whole_blocks(entry) } else { entry };
+                // A store that has read such a copy would bring the entry back after the second read.
+                let changing = is_reread.then(|| self.lock());
                 self.file
                     .drop_cached(dropped.start, dropped.end - dropped.start)
                     .ok()
                     .filter(|()| is_reread)?;
+                drop(changing);
                 let mut again = [0; ENTRY_BYTES];
                 self.load(start, &mut again);
                 decode(index, &again)
