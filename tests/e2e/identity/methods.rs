@@ -6,7 +6,7 @@ use quoin_api::v1;
 use quoin_e2e::Nbd;
 use quoin_e2e::roles::free_address;
 use quoin_identity::Security;
-use quoin_rpc::{Connector, Refusal, agent_client, cluster_client, names};
+use quoin_rpc::{Connector, IdentityClient, Refusal, agent_client, cluster_client, names};
 use quoin_types::identity::Role::{self, *};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
@@ -224,6 +224,41 @@ fn members_speak_only_for_themselves() {
             assert_eq!(code(cluster_client(to(Gateway)).locate(guarded).await.map(drop)), "not_published");
         });
     }
+}
+
+/// A gateway of Kubernetes that was forgotten is not revoked, but the grants in a view are for its successor.
+#[test]
+fn the_earlier_holder_of_a_gateways_name_gets_no_more_views() {
+    let mut roles = Roles::start();
+    command(&roles, "volume create db --size 1MiB").ok();
+    block_on(async {
+        let [earlier, present] = [1, 2].map(|serial| {
+            let credentials = visitors::with_serial(&visitors::authority(&roles), Gateway, "pod", serial);
+            channel(&roles.managers, Manager, &visitors::security(&roles, Some(credentials)))
+        });
+        let watch = async |channel| {
+            let request = v1::WatchGatewayRequest { gateway: "pod".into(), ..Default::default() };
+            agent_client(channel).watch_gateway(request).await.unwrap().into_inner()
+        };
+        let mut former_views = watch(earlier).await;
+        former_views.message().await.unwrap().unwrap();
+
+        let renewal = v1::RenewRequest { transient: true, ..Default::default() };
+        IdentityClient::new(present.clone()).renew(renewal).await.unwrap();
+        let attach = v1::AttachRequest {
+            volume: "db".into(),
+            gateway: "pod".into(),
+            instance: vec![1; 16],
+            ..Default::default()
+        };
+        agent_client(present.clone()).attach(attach).await.unwrap();
+        assert_eq!(watch(present).await.message().await.unwrap().unwrap().volumes.len(), 1);
+
+        roles.kill("manager-1");
+        while let Ok(Some(view)) = former_views.message().await {
+            assert_eq!(view.volumes, []);
+        }
+    });
 }
 
 #[test]

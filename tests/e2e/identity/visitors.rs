@@ -17,9 +17,12 @@ pub(super) fn authority(roles: &Roles) -> Authority {
 }
 
 pub(super) fn credentials(authority: &Authority, role: Role, name: &str) -> Credentials {
+    with_serial(authority, role, name, 1)
+}
+
+pub(super) fn with_serial(authority: &Authority, role: Role, name: &str, serial: u64) -> Credentials {
     let key = Key::generate().unwrap();
-    let own =
-        Certified { principal: Principal::new(role, name), serial: 1, public_key: key.public().to_vec() };
+    let own = Certified { principal: Principal::new(role, name), serial, public_key: key.public().to_vec() };
     Credentials::new(key, vec![authority.sign(&own).unwrap()]).unwrap()
 }
 
