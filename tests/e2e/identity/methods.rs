@@ -229,7 +229,7 @@ fn members_speak_only_for_themselves() {
 /// A gateway of Kubernetes that was forgotten is not revoked, but the grants in a view are for its successor.
 #[test]
 fn the_earlier_holder_of_a_gateways_name_gets_no_more_views() {
-    let mut roles = Roles::start();
+    let roles = Roles::start();
     command(&roles, "volume create db --size 1MiB").ok();
     block_on(async {
         let [earlier, present] = [1, 2].map(|serial| {
