@@ -20,25 +20,26 @@ const CHECKPOINT_BACKLOG: f64 = 0.4;
 
 impl Engine {
     /// Starts a checkpoint of everything applied, if it is worth it: enough of the journal is used, a restart would
-    /// take long, or many slots would be freed, or any while space is short. With `force`, it is always worth it.
-    /// `None` while one is in flight, or if there is nothing new.
+    /// take long, the summary is stale, or many slots would be freed, or any while space is short. With `force`, it is
+    /// always worth it. `None` while one is in flight, or if there is nothing new.
     pub fn start_checkpoint(&mut self, force: bool) -> Option<CheckpointJob> {
         let (covered, applied) = (self.checkpoints.lsn(), self.applied());
-        let has_freed = self.summary_lacks_free_slots();
-        if self.checkpoints.is_in_flight() || self.is_poisoned() || (applied <= covered && !has_freed) {
+        let is_summary_stale = self.summary_lacks_free_slots() || self.pool.needs_checkpoint();
+        if self.checkpoints.is_in_flight() || self.is_poisoned() || (applied <= covered && !is_summary_stale)
+        {
             return None;
         }
         let is_behind = self.journal.used() >= self.checkpoint_after()
             || self.backlog() >= CHECKPOINT_BACKLOG
             || self.replay_cost.folds_need_checkpoint();
-        let many_wait = has_freed || self.space.checkpoint_frees(applied, CHECKPOINT_FREED_SLOTS);
+        let many_wait = self.space.checkpoint_frees(applied, CHECKPOINT_FREED_SLOTS);
         let slots_wait = || {
             let mut drops = self.replicas.values().filter_map(|replica| replica.dropped);
             self.space.checkpoint_frees(applied, 1) || drops.any(|by| covered < by && by <= applied)
         };
         let is_urgent =
             force || self.replay_cost.needs_checkpoint() || (self.space.is_short() && slots_wait());
-        if !is_urgent && !is_behind && !self.write_back.needs_checkpoint() && !many_wait {
+        if !(is_urgent || is_behind || self.write_back.needs_checkpoint() || many_wait || is_summary_stale) {
             return None;
         }
         match self.begin_checkpoint(is_urgent) {

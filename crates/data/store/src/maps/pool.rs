@@ -82,6 +82,8 @@ pub(crate) struct Pool {
     punch_hint: usize,
     is_recovering: bool,
     dirty: bool,
+    /// Whether entries were mended since the last checkpoint began.
+    has_mended: bool,
     /// The chunks that were taken since the last checkpoint began.
     new: Vec<PoolChunk>,
 }
@@ -107,6 +109,7 @@ impl Pool {
             punch_hint: 0,
             is_recovering: true,
             dirty: false,
+            has_mended: false,
             new: Vec::new(),
         })
     }
@@ -133,7 +136,14 @@ impl Pool {
 
     /// The file, if it must be flushed; from now on it counts as flushed.
     pub(crate) fn take_dirty(&mut self) -> Option<Arc<EntryFile>> {
+        self.has_mended = false;
         std::mem::take(&mut self.dirty).then(|| self.map.clone())
+    }
+
+    /// E11: mended entries have no record, so after a crash their block would not match the digest in the summary, and
+    /// would need another repair. Only a checkpoint ends that.
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.has_mended
     }
 
     /// Tells write-back of new chunks, so that the checkpoint that begins writes them at its pace. Any earlier, they
@@ -260,6 +270,7 @@ impl Pool {
         cell: Cell,
     ) -> Result<(), Error> {
         self.dirty = true;
+        self.has_mended = true;
         let offset = chunk.entry_offset(extent);
         self.map
             .store(offset..offset + ENTRY_BYTES as u64, [(offset, &cell.encode(self.salt, map, extent))])

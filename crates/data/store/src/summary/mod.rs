@@ -67,8 +67,8 @@ impl Engine {
         (KeptByPlace::new(summary.kept, self.pool.chunk_count()), SavedDigests::new(summary.digests))
     }
 
-    /// E11: takes over the digests, after the replay. Entries are only stored along with records. So the files can only
-    /// have changed since the checkpoint if records follow it, and only where replay has stored or deferred an entry.
+    /// E11: takes over the digests, after the replay. Apart from damaged blocks, the files can only have changed since the
+    /// checkpoint if records follow it, and only where replay has stored or deferred an entry.
     pub(crate) fn restore_digests(&self, mut saved: SavedDigests, has_replayed: bool) {
         self.pool.file().digests().restore(saved.pool);
         for replica in self.replicas.values() {

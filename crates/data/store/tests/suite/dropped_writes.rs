@@ -3,7 +3,7 @@
 use crate::common::*;
 use quoin_disk::{Dir, Effect, FaultyDir, MemDir, Operation};
 use quoin_store::{Engine, Error, View};
-use quoin_types::{ExtentIndex, Seq};
+use quoin_types::{ExtentIndex, Seq, SnapshotId};
 use std::sync::Arc;
 
 /// The first block of entries has those of 42 extents, and a part of the next.
@@ -103,6 +103,21 @@ fn a_crash_with_records_for_other_blocks_does_not_hide_it() {
 fn the_offline_check_finds_an_entry_that_a_snapshot_lacks() {
     let (dir, _engine) = dropping("layers", |engine| write_each(engine, [3], 6));
     assert_eq!(problems(&dir), 1);
+}
+
+/// The survey fills in the empty entries of a block that was zeroed. No record tells a start about that.
+#[test]
+fn an_idle_disk_keeps_a_mended_block_through_a_crash() {
+    let (dir, mut engine) = dropping("layers", |engine| write_each(engine, [3, 4], 6));
+    write_each(&mut engine, [5], 6);
+    engine.shutdown().unwrap();
+    let mut engine = open(&dir);
+    if let Some(job) = engine.start_checkpoint(false) {
+        engine.finish_checkpoint(job.run()).unwrap();
+    }
+    assert!(engine.start_checkpoint(false).is_none());
+    let mut engine = open(&dir.process_crash());
+    assert_eq!(read_view(&mut engine, View::Snapshot(SnapshotId(1)), 5 * 16, 1), [5]);
 }
 
 /// The last process has stored the entry, but replay only defers it. So the file may have either content from then on.
