@@ -45,9 +45,9 @@ fn disks(dev: &Dev) -> Vec<PathBuf> {
     (1..=3).map(|n| dev.dir().join(format!("data/storage-node-{n}"))).collect()
 }
 
-/// The memory that the gateway shares with the storage nodes.
-fn shared_memory(dev: &Dev) -> Vec<PathBuf> {
-    let descriptors = PathBuf::from(format!("/proc/{}/fd", dev.pid("gateway-1").unwrap()));
+/// The descriptors of the memory that a process shares with others.
+pub(crate) fn shared_memory(dev: &Dev, process: &str) -> Vec<PathBuf> {
+    let descriptors = PathBuf::from(format!("/proc/{}/fd", dev.pid(process).unwrap()));
     let is_shared =
         |path: &PathBuf| fs::read_link(path).is_ok_and(|to| to.to_string_lossy().contains("memfd:quoin"));
     let shared: Vec<_> = files::entries(&descriptors).filter(is_shared).collect();
@@ -66,7 +66,7 @@ fn write_over_iscsi(dev: &Dev, expected: &mut [u8]) {
     fs::write(&image, &expected[..2 * MIB]).unwrap();
     run_tool("qemu-img", &["convert", "-n", "-f", "raw", "-O", "raw", image.to_str().unwrap(), &disk.uri()])
         .ok();
-    assert_hidden(&shared_memory(dev));
+    assert_hidden(&shared_memory(dev, "gateway-1"));
 
     // WRITE SAME (10), from the middle of one block to the middle of another.
     let (mut session, sector) =
@@ -97,7 +97,7 @@ fn no_disk_or_shared_memory_has_what_clients_wrote_and_no_log_has_a_key() {
         [4 * MIB..5 * MIB, 5 * MIB..11 * MIB, 12 * MIB + 100..13 * MIB + 200, 14 * MIB..14 * MIB + 4096]
     {
         write(&mut nbd, &mut expected, range);
-        assert_hidden(&shared_memory(&dev));
+        assert_hidden(&shared_memory(&dev, "gateway-1"));
     }
     nbd.zero(6 * MIB as u64 + 10, 70_000).unwrap();
     expected[6 * MIB + 10..][..70_000].fill(0);
@@ -105,14 +105,15 @@ fn no_disk_or_shared_memory_has_what_clients_wrote_and_no_log_has_a_key() {
     write_over_iscsi(&dev, &mut expected);
     nbd.flush().unwrap();
     assert_contains(&dev, "db", &expected);
-    assert_hidden(&[shared_memory(&dev), disks(&dev)].concat());
+    assert_hidden(&[shared_memory(&dev, "gateway-1"), disks(&dev)].concat());
     let lent = http::metric(dev.admin("gateway-1"), "quoin_gateway_lent_data_bytes_total").unwrap();
     assert!(lent >= (8 * MIB) as f64, "ciphertext is lent like any large data, but only {lent} bytes were");
 
     // The same search finds the data of a plain volume.
     open(&dev, "vol1").write_fua(0, &text(PUBLIC, MIB)).unwrap();
     assert!(
-        !containing(PUBLIC, &shared_memory(&dev)).is_empty() && containing(PUBLIC, &disks(&dev)).len() >= 2
+        !containing(PUBLIC, &shared_memory(&dev, "gateway-1")).is_empty()
+            && containing(PUBLIC, &disks(&dev)).len() >= 2
     );
 
     dev.replace("gateway-1", Signal::KILL);

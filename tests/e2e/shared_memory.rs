@@ -2,10 +2,13 @@
 //! lender.
 
 use crate::PATIENCE;
+use crate::encryption::shared_memory;
 use quoin_e2e::nbd::Command;
 use quoin_e2e::pattern::{self, BLOCK};
 use quoin_e2e::processes::Signal;
 use quoin_e2e::{Cluster, Dev, Nbd, http, quoin, run, until};
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 
 const MIB: u64 = 1 << 20;
 const BLOCKS: u64 = MIB / BLOCK as u64;
@@ -111,4 +114,39 @@ fn a_gateway_that_ends_loses_nothing_acknowledged() {
     }
     let _nbd = open(&dev);
     check_disks(&dev);
+}
+
+#[test]
+fn the_memory_of_a_burst_is_given_back() {
+    const BURST: u64 = 24;
+    let dev = Dev::start(&[]);
+    let nodes = ["storage-node-1", "storage-node-2", "storage-node-3"];
+    let until_held = |processes: &[&str], wanted: Range<u64>| {
+        let bytes = |process: &&str| shared_memory(&dev, process)[0].metadata().unwrap().blocks() * 512;
+        until("the size of the shared memory", PATIENCE, || {
+            let mib = processes.iter().map(bytes).sum::<u64>() / MIB;
+            if wanted.contains(&mib) { Ok(()) } else { Err(format!("{processes:?} have {mib} MiB")) }
+        });
+    };
+    let mut nbd = dev.nbd();
+    write_all(&mut nbd, 1, 1);
+    // Writes stay in the gateway while the nodes hang.
+    nodes.iter().for_each(|node| dev.signal(node, Signal::STOP));
+    for number in 0..BURST {
+        nbd.send(Command::Write { fua: false }, number * MIB, &megabyte(number, 1)).unwrap();
+    }
+    until_held(&["gateway-1"], BURST..u64::MAX);
+    nodes.iter().for_each(|node| dev.signal(node, Signal::CONT));
+    (0..BURST).for_each(|_| drop(nbd.receive().unwrap().1.unwrap()));
+    nbd.flush().unwrap();
+    // The answers to reads stay in the nodes while the client does not take them.
+    for number in 0..BURST {
+        nbd.send(Command::Read(MIB as u32), number * MIB, &[]).unwrap();
+    }
+    until_held(&nodes, BURST / 2..u64::MAX);
+    (0..BURST).for_each(|_| drop(nbd.receive().unwrap().1.unwrap()));
+
+    // Each keeps one block of 2 MiB.
+    nodes.into_iter().chain(["gateway-1"]).for_each(|process| until_held(&[process], 0..3));
+    verify(&mut nbd, 1, BURST);
 }

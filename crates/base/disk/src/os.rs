@@ -55,6 +55,11 @@ impl OsDir {
         Self { map_files_max: files, ..self }
     }
 
+    /// The memory in which its files align data for direct writes.
+    pub fn landing(&self) -> &Arc<Landing> {
+        &self.landing
+    }
+
     /// Its path.
     pub fn path(&self) -> &Path {
         &self.path

@@ -4,7 +4,8 @@
 //! It consists of blocks of 2 MiB, made of huge pages if the kernel has some. They are cut into chunks that begin at a
 //! page. A chunk has one owner, who fills it and then freezes it to [`Bytes`]. When the last chunk of a block is gone,
 //! the block is used again, because its pages exist and may be in a processor's cache. A few unused blocks are kept for
-//! that, and the others are freed. So the memory in use is that of the data in flight, and a little more.
+//! that until [`Landing::trim`] finds them idle, and the others are freed. So the memory in use is that of the data in
+//! flight, and a little more.
 //!
 //! Blocks may come from memory that other processes of the machine can map ([`Landing::share`]).
 
@@ -41,9 +42,17 @@ struct Current {
 /// The unused blocks, and the source of new ones.
 #[derive(Debug, Default)]
 struct Pool {
-    free: Mutex<Vec<Memory>>,
+    free: Mutex<Vec<Spare>>,
     /// Memory that other processes can map, if [`Landing::share`] was called.
     arena: OnceLock<Arc<Arena>>,
+}
+
+/// An unused block.
+#[derive(Debug)]
+struct Spare {
+    memory: Memory,
+    /// Whether it was unused at the last [`Landing::trim`], and ever since.
+    is_idle: bool,
 }
 
 /// The memory of a block.
@@ -117,6 +126,15 @@ impl Landing {
         free.len() + usize::from(current.block.is_some())
     }
 
+    /// Frees the unused blocks that nobody has needed since the last call.
+    pub fn trim(&self) {
+        let mut free = self.pool.free.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = Vec::from_iter(free.extract_if(.., |spare| std::mem::replace(&mut spare.is_idle, true)));
+        // Other threads need not wait for the system calls.
+        drop(free);
+        drop(idle);
+    }
+
     fn take_of(&self, length: usize, only_shared: bool) -> Option<Chunk> {
         assert!(length <= CHUNK_BYTES_MAX, "a chunk of {length} bytes");
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -151,8 +169,8 @@ impl Pool {
         let is_shared = only_shared || pool.is_shared();
         let used_before = {
             let mut free = pool.free.lock().unwrap_or_else(PoisonError::into_inner);
-            let at = free.iter().rposition(|memory| memory.is_shared() == is_shared);
-            at.map(|at| free.remove(at))
+            let at = free.iter().rposition(|spare| spare.memory.is_shared() == is_shared);
+            at.map(|at| free.remove(at).memory)
         };
         let new_shared = || pool.arena.get()?.take().map(Memory::Shared);
         let own = || (!only_shared).then(|| Memory::Own(map()));
@@ -199,7 +217,7 @@ impl Drop for Block {
         let is_reusable = self.memory().is_shared() || !self.pool.is_shared();
         let mut free = self.pool.free.lock().unwrap_or_else(PoisonError::into_inner);
         if is_reusable && free.len() < FREE_BLOCKS_MAX {
-            free.extend(self.memory.take());
+            free.extend(self.memory.take().map(|memory| Spare { memory, is_idle: false }));
         }
     }
 }
@@ -364,6 +382,18 @@ mod tests {
         drop(blocks);
         drop(next);
         assert_eq!(landing.free_blocks(), FREE_BLOCKS_MAX);
+    }
+
+    #[test]
+    fn trimming_keeps_only_the_blocks_that_were_used_since_the_last_time() {
+        let landing = Landing::default();
+        let burst = |blocks| drop(Vec::from_iter((0..blocks).map(|_| landing.take(CHUNK_BYTES_MAX))));
+        let left = [10, 3, 3, 0].map(|blocks| {
+            burst(blocks);
+            landing.trim();
+            landing.idle_blocks()
+        });
+        assert_eq!(left, [10, 3, 3, 1]);
     }
 
     #[test]

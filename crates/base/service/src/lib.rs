@@ -22,4 +22,5 @@ pub mod processor;
 pub mod refusals;
 pub mod runtime;
 pub mod shutdown;
+pub mod spare_memory;
 pub mod support;

@@ -192,6 +192,8 @@ async fn run_local(
         wants_turn,
         instance_lock: Arc::new(instance_lock),
     };
+    let pools = [&shared.lent_memory, &shared.private_memory].map(Arc::clone);
+    tokio::task::spawn_local(quoin_service::spare_memory::keep_trimmed(pools));
     let shell = Shell::start(shared.clone(), Shard::FIRST, busy_poll, access.rules());
     let gateway = Rc::new(Gateway {
         shell: shell.clone(),

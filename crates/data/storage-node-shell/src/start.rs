@@ -28,7 +28,7 @@ pub(super) struct Started {
     pub(super) managers: Managers,
     pub(super) agent: Agent,
     pub(super) cataloguer: Cataloguer,
-    pub(super) dir: Arc<dyn quoin_disk::Dir>,
+    pub(super) dir: Arc<OsDir>,
 }
 
 /// Opens the disk, or formats an empty one, and registers with the cluster managers. Rule C2: nothing is served before
