@@ -4,8 +4,8 @@ use super::reached;
 use crate::live::AttachmentReport;
 use crate::view::View;
 use quoin_cluster::commands::Shrink;
-use quoin_cluster::{ChangeStage, ClusterTime, Command, Feature, Replica, Segment, State, Volume};
-use quoin_types::{ReplicaId, ReplicaRole, VolumeId};
+use quoin_cluster::{ClusterTime, Command, Feature, Replica, Segment, Volume};
+use quoin_types::{ReplicaId, VolumeId};
 use std::collections::BTreeMap;
 
 /// For the voters that a gateway has missed, and that have not been in sync since: when it first did.
@@ -41,7 +41,7 @@ impl Pairs {
         let is_gone = |voter: &Replica| is_out_of_reach(view, report, missed, voter);
         let shrinks =
             volume.segments_at().filter(|(at, _)| report.is_current(*at)).filter_map(|(at, segment)| {
-                let remove = dispensable(view.state, segment, report, is_gone)?;
+                let remove = dispensable(view, segment, report, is_gone)?;
                 Some(Command::Shrink(Shrink { volume: volume.id, epoch: report.epoch, segment: at, remove }))
             });
         let shrinks: Vec<Command> = shrinks.collect();
@@ -69,7 +69,7 @@ fn is_out_of_reach(view: View<'_>, report: &AttachmentReport, missed: &Missed, v
 /// The one of two voters that is gone, if the other one is whole. The gateway must have lost the one that is gone,
 /// too: then nothing was acknowledged since, because that would have taken both.
 fn dispensable(
-    state: &State,
+    view: View<'_>,
     segment: &Segment,
     report: &AttachmentReport,
     is_gone: impl Fn(&Replica) -> bool,
@@ -81,8 +81,6 @@ fn dispensable(
         (false, true) => (other, one),
         _ => return None,
     };
-    let is_joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
-    let votes_in_both =
-        state.supports(Feature::OutdatedCopies) && segment.role(left) == Some(ReplicaRole::Voter);
-    ((!is_joint || votes_in_both) && report.is_whole(left) && !report.in_sync(gone)).then_some(gone.id)
+    (view.may_be_left_alone(segment, left) && report.is_whole(left) && !report.in_sync(gone))
+        .then_some(gone.id)
 }

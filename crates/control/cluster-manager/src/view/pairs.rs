@@ -2,9 +2,19 @@
 //! volume can be opened with whichever is there then.
 
 use super::View;
-use quoin_cluster::{Reason, Replica, Segment, Volume, VolumeStage};
+use quoin_cluster::{ChangeStage, Feature, Reason, Replica, Segment, Volume, VolumeStage};
+use quoin_types::ReplicaRole;
 
 impl View<'_> {
+    /// Whether the segment's configuration lets this copy continue alone: it is one of two voters, and votes in both halves
+    /// of a joint configuration.
+    pub(crate) fn may_be_left_alone(&self, segment: &Segment, copy: &Replica) -> bool {
+        let is_joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
+        segment.voters().count() == 2
+            && segment.role(copy) == Some(ReplicaRole::Voter)
+            && (!is_joint || self.state.supports(Feature::OutdatedCopies))
+    }
+
     /// Whether a client, a job or a new copy needs the volume. Checks of its copies and trims can wait.
     pub(crate) fn is_in_demand(&self, volume: &Volume) -> bool {
         let must_change = |segment: &Segment| {
@@ -50,7 +60,8 @@ impl View<'_> {
             volume.served_segments().iter().filter(|segment| !segment.is_majority(works)).peekable();
         lacking.peek().is_some()
             && lacking.all(|it| {
-                it.voters().count() == 2 && it.voters().any(can_go_alone) && !it.voters().any(has_failed)
+                it.voters().any(|copy| self.may_be_left_alone(it, copy) && can_go_alone(copy))
+                    && !it.voters().any(has_failed)
             })
     }
 

@@ -90,6 +90,35 @@ fn a_spare_machine_does_not_cost_a_vote_before_it_gets_the_copy() {
 }
 
 #[test]
+fn a_disk_is_not_to_be_replaced_while_the_other_copy_is_only_about_to_get_its_vote() {
+    let mut fleet = with_pair();
+    let is_advised = |fleet: &Fleet| {
+        fleet.status(true).findings.iter().any(|it| it.command.starts_with("quoin disk replace"))
+    };
+    let is_joint = |fleet: &Fleet| {
+        let change = named(fleet, "growing").segments[0].change.clone();
+        change.is_some_and(|change| change.stage == quoin_cluster::ChangeStage::Joint)
+    };
+    create_pair(&mut fleet, "growing");
+    fleet.call(v1::SetReplicasRequest { volume: "growing".into(), replicas: 1 }).unwrap();
+    rest(&mut fleet);
+    let first = named(&fleet, "growing").segments[0].replicas[0].node;
+    fleet.call(v1::SetReplicasRequest { volume: "growing".into(), replicas: 2 }).unwrap();
+    fleet.until(MINUTE, is_joint);
+    fleet.nodes[first.0 as usize - 1].defect = Some(quoin_fleet::Defect::DiskHangs);
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.stop(&mut fleet.managers));
+    for _ in 0..90 {
+        fleet.run(SECOND);
+        assert!(is_joint(&fleet) && !is_advised(&fleet));
+    }
+
+    fleet
+        .call(v1::DeleteVolumeRequest { name: "growing".into(), force: true, ..Default::default() })
+        .unwrap();
+    fleet.until(MINUTE, is_advised);
+}
+
+#[test]
 fn checks_that_wait_for_a_cut_link_cost_no_vote_and_hold_up_no_snapshot() {
     let mut fleet = with_pair();
     fleet.gateways[1].is_idle = true;
