@@ -3,7 +3,7 @@
 use super::{Event, Process, World};
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
-use quoin_cluster::{Replica, Segment, Volume};
+use quoin_cluster::{Replica, ReplicaState, Segment, Volume};
 use quoin_cluster_manager::member::Request;
 use quoin_types::{DiskId, ReplicaRole};
 
@@ -140,8 +140,13 @@ impl World {
 
 /// C1: new copies do not make up for former voters until their change is complete, even if they are in sync.
 fn is_recoverable(segment: &Segment, is_left: impl Fn(&Replica) -> bool) -> bool {
-    let next_left = segment.next_voters().filter(|voter| is_left(voter)).count();
-    2 * next_left > segment.next_voters().count() && segment.is_majority(is_left)
+    // C9: until the managers notice the loss, they may rely on a lost copy, and leave out one that does not exist yet.
+    let is_unmade = |replica: &Replica| replica.state == ReplicaState::Creating;
+    let may_begin_with_lost =
+        !segment.voters_exist() && segment.voters().any(|it| !is_left(it) && !is_unmade(it));
+    let counts = |replica: &Replica| is_left(replica) && !(may_begin_with_lost && is_unmade(replica));
+    let next_left = segment.next_voters().filter(|voter| counts(voter)).count();
+    2 * next_left > segment.next_voters().count() && segment.is_majority(counts)
 }
 
 /// Disks that are gone for good.
@@ -150,18 +155,29 @@ pub(super) type LostDisks = std::collections::BTreeSet<DiskId>;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_cluster::{Change, ChangeStage, Reason, ReplicaState};
+    use quoin_cluster::{Change, ChangeStage, Reason};
     use quoin_types::{Generation, NodeId, ReplicaId};
 
-    #[test]
-    fn a_joint_configuration_needs_a_majority_of_its_former_voters() {
-        let replica = |id| Replica {
+    fn replica(id: u64) -> Replica {
+        Replica {
             id: ReplicaId(id),
             node: NodeId(id),
             disk: DiskId([id as u8; 16]),
             state: ReplicaState::Ready,
             reason: Reason::Created,
-        };
+        }
+    }
+
+    #[test]
+    fn a_copy_that_may_be_left_out_does_not_make_up_for_one_that_exists() {
+        let replicas = vec![replica(1), replica(2), Replica { state: ReplicaState::Creating, ..replica(3) }];
+        let segment = Segment { generation: Generation(1), replicas, change: None };
+        let survives = |lost| is_recoverable(&segment, |replica| replica.id.0 != lost);
+        assert_eq!([1, 3].map(survives), [false, true]);
+    }
+
+    #[test]
+    fn a_joint_configuration_needs_a_majority_of_its_former_voters() {
         let change = Change {
             add: [6, 7].map(ReplicaId).into(),
             remove: [2, 4].map(ReplicaId).into(),
