@@ -138,6 +138,8 @@ pub(crate) struct Client {
     next_cookie: u64,
     timer: u64,
     opened_at: Nanos,
+    /// When it last acted while its volume was being restored.
+    restoring_at: Option<Nanos>,
     /// Whether its volume is deleted, so that it does nothing any more.
     pub(crate) is_retired: bool,
 }
@@ -163,6 +165,7 @@ impl Client {
             next_cookie: 0,
             timer: 0,
             opened_at: 0,
+            restoring_at: None,
             is_retired: false,
         }
     }
@@ -225,6 +228,9 @@ impl World {
         if self.clients[index].timer != timer || self.clients[index].is_retired {
             return;
         }
+        if self.managers.volume(self.clients[index].volume).is_some_and(|it| it.restoring().is_some()) {
+            self.clients[index].restoring_at = Some(self.now);
+        }
         let client_timeout = never_stalled::patience(&self.setup);
         let client = &self.clients[index];
         let Some(conn) = client.conn else { return self.open_export(index) };
@@ -233,7 +239,7 @@ impl World {
         // Once the faults have ended, giving up would hide a request that never gets its turn.
         let persists = self.setup.shared && self.healed && !client.is_idle();
         if !persists && waits_since.is_some_and(|since| self.now - since > client_timeout) {
-            if self.is_steady(waits_since.unwrap_or_default()) {
+            if self.must_be_quick(index, waits_since.unwrap_or_default()) {
                 self.fail_if(never_stalled::answered(&self.setup, client_timeout + 1));
             }
             // Another gateway may answer.
@@ -385,7 +391,7 @@ impl World {
             return self.fail(format!("client {index} received an answer without a request"));
         };
         self.clients[index].answers += 1;
-        if self.is_steady(pending.start) && self.setup.culprit.is_none() {
+        if self.must_be_quick(index, pending.start) && self.setup.culprit.is_none() {
             let waited = self.now - pending.start;
             let in_time = never_stalled::answered(&self.setup, waited)
                 .and_then(|()| volumes_share_fairly::answered(self.clients[index].habit, waited));
@@ -463,6 +469,11 @@ impl World {
     /// Whether a request was made after the cluster was set up and before it was healed.
     fn is_steady(&self, start: Nanos) -> bool {
         !self.healed && self.steady_since.is_some_and(|since| start >= since)
+    }
+
+    /// Whether the bounds on waiting apply to a request. During a restore it may need a download, whose time has no bound.
+    fn must_be_quick(&self, index: usize, start: Nanos) -> bool {
+        self.is_steady(start) && self.clients[index].restoring_at.is_none_or(|at| at < start)
     }
 
     /// Checks an answer of a gateway against the configurations that the gateway has used since the request.
