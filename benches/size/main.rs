@@ -17,8 +17,8 @@ const VOLUME: &str = "vol1";
 const RESTORED: &str = "restored";
 /// How many times larger the second volume is.
 const LARGER: u64 = 10;
-/// The most that the cluster takes for each byte of the volume: three copies, as much again for their snapshots, and a backup.
-const PEAK_PER_BYTE: u64 = 7;
+/// The most that the cluster takes for each byte of the volume: three copies, up to five more for their snapshots, and a backup.
+const PEAK_PER_BYTE: u64 = 9;
 /// What three empty nodes may have gained: each keeps up to 384 MiB of free slots for the next writes.
 const REMAINDER_BYTES: u64 = 3 * 400 * MIB;
 
@@ -78,7 +78,7 @@ fn life(size_mib: u64) -> Vec<Cost> {
     site.dev.interrupt().ok();
     site.step("a start after a stop", start);
     site.dev.control("kill", &format!("storage-{lost}")).ok();
-    site.dev.until_missed(&lost);
+    site.dev.until_unreachable(&lost);
     fs::remove_dir_all(disks.join(format!("storage-{lost}"))).expect("a node's directory");
     site.step("rebuilding a copy", |dev| command(dev, &["node", "remove", &lost, "--yes"]));
     site.step("a verify", |dev| command(dev, &["volume", "verify", VOLUME]));

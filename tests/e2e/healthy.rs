@@ -23,10 +23,7 @@ fn remove_a_holder(dev: &Dev) -> String {
     let holder = dev.json(&["volume", "show", "vol1"])["segments"][0]["replicas"][0]["node"].to_string();
     let name = dev.json(&["node", "show", &holder])["name"].as_str().expect("a name").to_owned();
     dev.kill(&name.replace("node-", "storage-node-"));
-    until("the managers to miss it", PATIENCE, || {
-        let health = dev.json(&["node", "show", &name])["health"].clone();
-        if health == "unreachable" { Ok(()) } else { Err(health.to_string()) }
-    });
+    dev.until_unreachable(&name);
     assert_eq!(dev.json(&["node", "remove", &name]), serde_json::json!({ "removed": name }));
     let status = wait(dev);
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(3), "{status}");

@@ -143,6 +143,15 @@ pub trait Cluster {
         });
     }
 
+    /// Waits until the managers have given up on a storage node's heartbeats. Its copies may be missed earlier.
+    #[track_caller]
+    fn until_unreachable(&self, node: &str) {
+        until(&format!("{node} to be unreachable"), PATIENCE, || {
+            let health = self.json(&["node", "show", node])["health"].take();
+            if health == "unreachable" { Ok(()) } else { Err(health.to_string()) }
+        });
+    }
+
     /// Waits until the status shows a storage node's copies as missing. Only then does a later "in sync" mean that the
     /// node has come back.
     #[track_caller]
