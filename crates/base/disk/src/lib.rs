@@ -8,7 +8,7 @@
 
 #![allow(
     unsafe_code,
-    reason = "`sync_file_range` and AIO need it; outside of this crate and `quoin_os` it is denied"
+    reason = "`sync_file_range`, `FIEMAP` and AIO need it; outside of this crate and `quoin_os` it is denied"
 )]
 
 mod aio;
@@ -17,6 +17,7 @@ mod block_cache;
 mod cached_map;
 mod direct;
 pub mod draft;
+mod extents;
 mod faulty;
 mod filesystem;
 mod lock;
@@ -217,7 +218,7 @@ pub trait File: Send + Sync {
     fn punch(&self, offset: u64, length: u64) -> io::Result<()>;
 
     /// The first place from `offset` on where the file may have data; `None` if only holes follow. Blocks that were
-    /// allocated but never written may count as holes.
+    /// allocated but never written count as data, if the filesystem tells of them.
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
         Ok((offset < self.len()?).then_some(offset))
     }

@@ -279,10 +279,12 @@ impl File for OsFile {
     }
 
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
-        match seek(&self.file, SeekFrom::Data(offset)) {
-            Err(Errno::NXIO) => Ok(None),
-            found => Ok(Some(found?)),
-        }
+        crate::extents::next_block(&self.file, offset).or_else(|_| {
+            match seek(&self.file, SeekFrom::Data(offset)) {
+                Err(Errno::NXIO) => Ok(None),
+                found => Ok(Some(found?)),
+            }
+        })
     }
 
     fn len(&self) -> io::Result<u64> {

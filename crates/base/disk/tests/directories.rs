@@ -223,6 +223,18 @@ fn holes_can_be_skipped() {
     });
 }
 
+/// A temporary directory may be in memory, which does not tell of such blocks.
+#[test]
+fn blocks_that_were_never_written_are_no_hole() {
+    let path = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let file = OsDir::open(path.path()).unwrap().open("a", OpenMode::CreateNew).unwrap();
+    file.allocate(4 << 20, 1 << 20).unwrap();
+    // ZFS allocates nothing in advance.
+    let is_allocated = path.path().join("a").metadata().unwrap().blocks() * 512 >= 1 << 20;
+    let expected = [Some(4 << 20), Some(9 << 19), None].map(|found| found.filter(|_| is_allocated));
+    assert_eq!([0, 9 << 19, 5 << 20].map(|offset| file.next_data(offset).unwrap()), expected);
+}
+
 #[test]
 fn a_directory_has_one_owner() {
     let temporary = tempfile::tempdir().unwrap();
