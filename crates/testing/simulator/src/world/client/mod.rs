@@ -26,7 +26,7 @@ use device::Device;
 use initiator::{Initiator, LOCK};
 use quoin_history::{Operation, What};
 use quoin_types::random::Random;
-use quoin_types::{BLOCK_BYTES, Durability, Generation, VolumeId};
+use quoin_types::{BLOCK_BYTES, Durability, Generation, VolumeId, mark};
 use relay::Relay;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -138,8 +138,8 @@ pub(crate) struct Client {
     next_cookie: u64,
     timer: u64,
     opened_at: Nanos,
-    /// When it last acted while its volume was being restored.
-    restoring_at: Option<Nanos>,
+    /// When it last acted at a time at which its waiting has no bound.
+    unbounded_at: Option<Nanos>,
     /// Whether its volume is deleted, so that it does nothing any more.
     pub(crate) is_retired: bool,
 }
@@ -165,7 +165,7 @@ impl Client {
             next_cookie: 0,
             timer: 0,
             opened_at: 0,
-            restoring_at: None,
+            unbounded_at: None,
             is_retired: false,
         }
     }
@@ -228,8 +228,12 @@ impl World {
         if self.clients[index].timer != timer || self.clients[index].is_retired {
             return;
         }
-        if self.managers.volume(self.clients[index].volume).is_some_and(|it| it.restoring().is_some()) {
-            self.clients[index].restoring_at = Some(self.now);
+        // A restore may need a download, whose time has no bound. A rollback admits no client until the leases of the
+        // last gateway have ended (F7), and it waits them out if it overtakes their release.
+        let volume = self.managers.volume(self.clients[index].volume);
+        let awaits_rollback = volume.is_some_and(|volume| volume.rollback.is_some());
+        if awaits_rollback || volume.is_some_and(|volume| volume.restoring().is_some()) {
+            self.clients[index].unbounded_at = Some(self.now);
         }
         let client_timeout = never_stalled::patience(&self.setup);
         let client = &self.clients[index];
@@ -240,7 +244,11 @@ impl World {
         let persists = self.setup.shared && self.healed && !client.is_idle();
         if !persists && waits_since.is_some_and(|since| self.now - since > client_timeout) {
             if self.must_be_quick(index, waits_since.unwrap_or_default()) {
-                self.fail_if(never_stalled::answered(&self.setup, client_timeout + 1));
+                let what = if oldest.is_some() { "a request" } else { "its export" };
+                let in_time = never_stalled::answered(&self.setup, client_timeout + 1);
+                self.fail_if(in_time.map_err(|problem| format!("client {index}: {problem}: {what}")));
+            } else if awaits_rollback {
+                mark!("source.client_gives_up_during_rollback");
             }
             // Another gateway may answer.
             if !self.healed {
@@ -471,9 +479,9 @@ impl World {
         !self.healed && self.steady_since.is_some_and(|since| start >= since)
     }
 
-    /// Whether the bounds on waiting apply to a request. During a restore it may need a download, whose time has no bound.
+    /// Whether the bounds on waiting apply to a request.
     fn must_be_quick(&self, index: usize, start: Nanos) -> bool {
-        self.is_steady(start) && self.clients[index].restoring_at.is_none_or(|at| at < start)
+        self.is_steady(start) && self.clients[index].unbounded_at.is_none_or(|at| at < start)
     }
 
     /// Checks an answer of a gateway against the configurations that the gateway has used since the request.
