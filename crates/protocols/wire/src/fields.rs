@@ -1,10 +1,13 @@
 //! The little-endian fields of *meta*. Writing them cannot fail; reading them can, because a peer wrote them.
 
 use crate::frame::FrameError;
-use crate::message::{EpochStart, LeaseHolder, NodeTimes, Point, Refusal, SnapshotPoint, Source};
+use crate::message::{
+    DamagedSources, EpochStart, LeaseHolder, NodeTimes, Point, Refusal, SnapshotPoint, Source,
+};
 use bytes::{Buf, BufMut, BytesMut};
 use quoin_types::limits::LAYERS_MAX;
 use quoin_types::{Epoch, Generation, InstanceId, NodeId, ReplicaId, Seq, SnapshotId, Version};
+use std::time::Duration;
 
 /// The most entries in a list.
 pub(crate) const LIST_MAX: usize = 65_536;
@@ -85,6 +88,15 @@ impl<'a> Fields<'a> {
         let all = self.meta.try_get_u128_le().map_err(|_| FrameError::Short)?;
         let [held_back_us, disk_us, journal_us, sync_us] = [0, 32, 64, 96].map(|shift| (all >> shift) as u32);
         Ok(Some(NodeTimes { held_back_us, disk_us, journal_us, sync_us }))
+    }
+
+    /// `None` if the message ends here, or the list is empty.
+    pub(crate) fn damaged_sources(&mut self) -> Result<Option<DamagedSources>, FrameError> {
+        if self.is_empty() {
+            return Ok(None);
+        }
+        let (replicas, tried_for) = (self.list(8, Self::replica)?, Duration::from_nanos(self.u64()?));
+        Ok((!replicas.is_empty()).then_some(DamagedSources { replicas, tried_for }))
     }
 
     pub(crate) fn holder(&mut self) -> Result<LeaseHolder, FrameError> {
@@ -227,6 +239,11 @@ pub(crate) trait PutFields: BufMut {
     fn point(&mut self, point: Point) {
         self.put_u64_le(point.epoch.0);
         self.put_u64_le(point.seq.0);
+    }
+
+    fn damaged_sources(&mut self, sources: &DamagedSources) {
+        self.list(&sources.replicas, |out, replica| out.put_u64_le(replica.0));
+        self.put_u64_le(sources.tried_for.as_nanos() as u64);
     }
 
     fn holder(&mut self, holder: LeaseHolder) {

@@ -333,6 +333,9 @@ fn put_open_reply(reply: &OpenReply, out: &mut BytesMut) -> u8 {
         out.flag(report.shaken);
         if let Some(bound) = report.version_bound {
             out.put_u64_le(bound.0);
+            if let Some(sources) = &report.damaged_sources {
+                out.damaged_sources(sources);
+            }
         }
     });
     kind::OPEN_REPLY
@@ -615,6 +618,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
                     mixed: f.flag()?,
                     shaken: f.flag()?,
                     version_bound: if f.is_empty() { None } else { Some(f.seq()?) },
+                    damaged_sources: f.damaged_sources()?,
                 })
             })?,
         }),

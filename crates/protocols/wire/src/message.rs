@@ -210,6 +210,17 @@ pub struct ReplicaReport {
     /// A version that none of its extents exceeds (rule A6). `None` from an older node, which cannot skip seqs
     /// and does not know [`Compare`].
     pub version_bound: Option<Version>,
+    /// Who could not supply its resync (rule L2). It is only sent after a bound.
+    pub damaged_sources: Option<DamagedSources>,
+}
+
+/// The replicas from which a pull has failed because they have damage.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DamagedSources {
+    /// Their ids.
+    pub replicas: Vec<ReplicaId>,
+    /// The time since the first of those failures.
+    pub tried_for: Duration,
 }
 
 /// Why a replica refuses.

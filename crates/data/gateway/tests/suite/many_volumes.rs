@@ -107,6 +107,7 @@ impl Shard {
                     mixed: false,
                     shaken: false,
                     version_bound: Some(Seq::ZERO),
+                    damaged_sources: None,
                 });
                 self.send(node, Message::OpenReply(OpenReply { replica: open.replica, epoch, result }));
             }

@@ -126,6 +126,7 @@ impl Gateway {
                             mixed: false,
                             shaken: false,
                             version_bound: Some(Seq::ZERO),
+                            damaged_sources: None,
                         };
                         let (replica, epoch) = (open.replica, open.epoch);
                         let reply = OpenReply { replica, epoch, result: Ok(report) };

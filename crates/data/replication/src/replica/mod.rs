@@ -7,6 +7,7 @@
 //! Begin with [`Replica::create`] or [`Replica::restore`]. Then call [`Replica::open`], and whatever its session asks
 //! for. After each storage operation, call [`Replica::appended`] and [`Replica::made_durable`].
 
+mod damaged_sources;
 mod extent_set;
 mod lease;
 mod meta;
@@ -22,6 +23,7 @@ pub use resync::{PullError, PulledExtent, Puller, Stage};
 
 use crate::history::{contains, end_point, point_of, truncated};
 use crate::timing::Timing;
+use damaged_sources::Failures;
 use quoin_types::{Epoch, InstanceId, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{
     EpochStart, LeaseHolder, Open, Point, PullHeader, Refusal, ReplicaReport, Resync, ResyncMode, StartEpoch,
@@ -74,6 +76,7 @@ pub struct Replica {
     appended: Seq,
     /// The last write that survives a loss of power. Invariants: it is not above `appended`.
     durable: Seq,
+    damaged_sources: Failures,
     timing: Timing,
 }
 
@@ -88,6 +91,7 @@ impl Replica {
             leases: Leases::none(),
             appended: Seq::ZERO,
             durable: Seq::ZERO,
+            damaged_sources: Failures::default(),
             timing,
         }
     }
@@ -115,6 +119,7 @@ impl Replica {
             leases: Leases::assumed(now + timing.lease_granted()),
             appended: position,
             durable: position,
+            damaged_sources: Failures::default(),
             timing,
         };
         (replica, persist)
@@ -200,7 +205,18 @@ impl Replica {
             mixed: self.meta.mixed.is_some(),
             shaken: self.meta.shaken,
             version_bound: None,
+            damaged_sources: self.damaged_sources.report(now),
         }
+    }
+
+    /// L2: a pull from this source has failed, because that has damage in what the replica lacks.
+    pub fn source_is_damaged(&mut self, source: ReplicaId, now: Moment) {
+        self.damaged_sources.note(source, now);
+    }
+
+    /// L2: call it before [`Replica::report`]. Only a gap between pulls counts, however long each of them takes.
+    pub fn forget_old_failures(&mut self, now: Moment) {
+        self.damaged_sources.forget_if_old(now);
     }
 
     /// The point up to which others can rely on it: the end of its history, or the common point while it is mixed.
@@ -425,6 +441,7 @@ impl Replica {
     /// S2: ends a join that has everything up to the highest stated position. Report it once the state is durable.
     pub fn finish_join(&mut self, order: &Resync) -> Persist {
         debug_assert_eq!(self.role, Role::Joining);
+        self.damaged_sources = Failures::default();
         self.meta.history.clone_from(&order.history);
         if order.source_mixed {
             // The source is mixed, and so is its copy. Only `StartEpoch` with `allow_mixed` ends that.

@@ -55,9 +55,6 @@ impl Segment {
         links: &mut dyn Links,
     ) {
         let source_is_damaged = state == ResyncState::Failed(Refusal::PeerDamaged);
-        if source_is_damaged {
-            self.source_is_damaged(index, source, now);
-        }
         if let ResyncState::Failed(refusal) = state {
             self.note_obstacle(index, source, refusal);
         }
@@ -218,8 +215,11 @@ impl Segment {
             join_at: self.log.next(),
             source_mixed: false,
             source: source.source(),
-            accepts_loss: self.has_tried_all_sources(index, now),
+            accepts_loss: self.has_tried_all_sources(index),
         };
+        if order.accepts_loss && self.voters[index].failed_source.is_none() {
+            quoin_types::mark!("resync.sources_tried_in_earlier_attachments");
+        }
         self.statistics.resyncs += 1;
         self.order_resync(index, order, kind, now, links);
     }
@@ -227,15 +227,15 @@ impl Segment {
     /// The best live voter for another one to pull from.
     fn source_for(&self, index: usize) -> Option<&Voter> {
         // The voter may be unable to reach a node that the gateway reaches, and damage takes time to repair.
-        let Voter { failed_source: failed, damaged_sources, .. } = &self.voters[index];
+        let (failed, damaged) = (self.voters[index].failed_source, self.voters[index].damaged_sources());
         let others =
             self.voters.iter().enumerate().filter(|(other, voter)| *other != index && voter.is_live());
         others.map(|(_, voter)| voter).max_by_key(|voter| {
             // S1: a source answers only when it has everything. Without room, it may never have.
             (
                 voter.disk_fault.is_none(),
-                !damaged_sources.contains(&voter.config.replica),
-                Some(voter.config.replica) != *failed,
+                damaged.is_none_or(|damaged| !damaged.replicas.contains(&voter.config.replica)),
+                Some(voter.config.replica) != failed,
                 voter.has_room(),
                 voter.accepted(),
             )

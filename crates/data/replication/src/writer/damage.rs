@@ -3,8 +3,9 @@
 
 use super::voter::{Stage, Voter};
 use super::{Links, Segment};
-use quoin_types::{Moment, ReplicaId, Version};
+use quoin_types::{Moment, Version};
 use quoin_wire::{Damaged, Message, Repair};
+use std::time::Duration;
 
 /// How long a resync keeps asking for damaged blocks, in units of [`super::Timing::unanswered_max`]. Meanwhile the source
 /// may be repaired, another one may return, or it turns out that the source's whole disk fails.
@@ -38,25 +39,14 @@ impl Segment {
         links.send(self.voters[index].config.node, Message::Repair(order));
     }
 
-    /// A voter's pull has failed because its source has damage.
-    pub(super) fn source_is_damaged(&mut self, index: usize, source: ReplicaId, now: Moment) {
-        let voter = &mut self.voters[index];
-        if voter.damaged_sources.is_empty() {
-            voter.damage_since = now;
-        }
-        if !voter.damaged_sources.contains(&source) {
-            voter.damaged_sources.push(source);
-        }
-    }
-
     /// L2: whether a voter's next pull records what its source cannot supply as lost, because no source can.
-    pub(super) fn has_tried_all_sources(&self, index: usize, now: Moment) -> bool {
-        let voter = &self.voters[index];
+    pub(super) fn has_tried_all_sources(&self, index: usize) -> bool {
+        let Some(damaged) = self.voters[index].damaged_sources() else { return false };
         let mut sources =
             self.voters.iter().filter(|other| other.is_live() && other.disk_fault.is_none()).peekable();
         sources.peek().is_some()
-            && sources.all(|source| voter.damaged_sources.contains(&source.config.replica))
-            && self.is_time_for_loss(voter.damage_since, now)
+            && sources.all(|source| damaged.replicas.contains(&source.config.replica))
+            && self.is_time_for_loss(damaged.tried_for)
     }
 
     /// L2: whether an attach passes over voters only because they have damage.
@@ -67,7 +57,7 @@ impl Segment {
     /// L2: the other voters are not enough. Once they have had time to answer, one with damage may be the authority, and the
     /// blocks that it cannot supply are recorded as lost. Returns whether that has happened.
     pub(super) fn put_up_with_damage(&mut self, asked: Moment, now: Moment) -> bool {
-        if !self.is_time_for_loss(asked, now) {
+        if !self.is_time_for_loss(now.since(asked)) {
             return false;
         }
         quoin_types::mark!("attach.damaged_authority");
@@ -79,8 +69,8 @@ impl Segment {
         true
     }
 
-    fn is_time_for_loss(&self, since: Moment, now: Moment) -> bool {
-        now.since(since) >= self.config.timing.unanswered_max * LOSS_AFTER
+    fn is_time_for_loss(&self, waited: Duration) -> bool {
+        waited >= self.config.timing.unanswered_max * LOSS_AFTER
     }
 
     /// L4: whether a read that found every copy damaged may find a good one later. Voters with damage in different blocks

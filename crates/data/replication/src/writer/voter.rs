@@ -5,7 +5,7 @@ use super::progress::Progress;
 use super::stream::Stream;
 use crate::Distance;
 use quoin_types::{Moment, NodeId, ReplicaId, ReplicaRole, Seq, Version};
-use quoin_wire::{DiskFault, ReplicaReport, Source};
+use quoin_wire::{DamagedSources, DiskFault, ReplicaReport, Source};
 use std::time::Duration;
 
 /// A member of a segment's configuration.
@@ -113,9 +113,6 @@ pub(crate) struct Voter {
     /// As the authority of this attach, it could not deliver what the others lack because of its disk. So another
     /// one is chosen, if the others are enough (rule L2).
     pub(crate) unfit: bool,
-    /// L2: the replicas that could not supply what it lacks because of damage, and when the first of them failed.
-    pub(crate) damaged_sources: Vec<ReplicaId>,
-    pub(crate) damage_since: Moment,
     /// While it catches up: extents up to this version are the same as on the others.
     pub(crate) shares_through: Seq,
     pub(crate) catch_up: CatchUp,
@@ -152,8 +149,6 @@ impl Voter {
             in_base_state: false,
             version_bound: None,
             unfit: false,
-            damaged_sources: Vec::new(),
-            damage_since: Moment::ZERO,
             shares_through: Seq::ZERO,
             catch_up: CatchUp::ResendOrJoin,
             failed_source: None,
@@ -214,6 +209,11 @@ impl Voter {
             Stage::Opened(report) => Some(report),
             _ => None,
         }
+    }
+
+    /// L2: the sources that its report names as damaged.
+    pub(crate) fn damaged_sources(&self) -> Option<&DamagedSources> {
+        self.report()?.damaged_sources.as_ref()
     }
 
     /// The stream of writes to it, if it takes one.

@@ -1,13 +1,16 @@
 //! L2, L3: which blocks a replica keeps when its peer has lost some.
 
 use crate::support::replica::resync;
-use crate::support::{Sent, at, config, member, report, resynced};
+use crate::support::{Sent, at, config, member, opened, opening, report, resynced, started};
 use bytes::Bytes;
 use quoin_replication::replica::{PulledExtent, Puller, Repairer, Verdict};
 use quoin_replication::writer::Segment;
 use quoin_types::extent::{ExtentInfo, Loss};
 use quoin_types::{Epoch, ExtentIndex, NodeId, ReplicaId, ReplicaRole, Seq};
-use quoin_wire::{FetchReply, FetchedExtent, OpenReply, Refusal, Repair, ReplicaReport, Resync, ResyncState};
+use quoin_wire::{
+    DamagedSources, FetchReply, FetchedExtent, OpenReply, Refusal, Repair, ReplicaReport, Resync, ResyncState,
+};
+use std::time::Duration;
 
 const EXTENT: ExtentIndex = ExtentIndex(3);
 /// The block that the peer has lost. All others are zeros.
@@ -145,4 +148,27 @@ fn l2_each_choice_of_the_authority_waits_for_voters_without_damage() {
     assert_eq!(attach.pulls_at(4500), []);
     attach.pulls_at(4600);
     assert_eq!(attach.pulls_at(5000), [(1, 0, true)]);
+}
+
+/// The first pull that a new attachment orders for voter 2, which reports these damaged sources: its source, and whether it
+/// records losses.
+fn first_pull(damaged: &[u64], tried_for_ms: u64) -> (u64, bool) {
+    let links = &mut Sent::default();
+    let mut segment = opening(links, 2, 1 << 20);
+    (0..2).for_each(|voter| opened(&mut segment, links, 2, voter, report(&[(1, 1)], 9)));
+    segment.tick(at(500), links);
+    (0..2).for_each(|voter| started(&mut segment, links, 2, voter));
+    let replicas = damaged.iter().copied().map(ReplicaId).collect();
+    let damaged_sources = Some(DamagedSources { replicas, tried_for: Duration::from_millis(tried_for_ms) });
+    opened(&mut segment, links, 2, 2, ReplicaReport { mixed: true, damaged_sources, ..report(&[(1, 1)], 3) });
+    let [order] = links.resyncs()[..] else { panic!("{:?}", links.messages) };
+    (order.source.replica.0, order.accepts_loss)
+}
+
+#[test]
+fn l2_a_new_attachment_goes_on_with_the_sources_that_are_left() {
+    assert_eq!(first_pull(&[0], 5000), (1, false));
+    assert_eq!(first_pull(&[1], 5000), (0, false));
+    assert!(!first_pull(&[0, 1], 1900).1);
+    assert!(first_pull(&[0, 1], 2000).1);
 }

@@ -115,6 +115,7 @@ impl Node {
             return;
         }
         replica.made_durable(replica.position());
+        replica.forget_old_failures(now);
         let report =
             ReplicaReport { version_bound: self.engine.version_bound(id).ok(), ..replica.report(now) };
         let reply = OpenReply { replica: id, epoch, result: Ok(report) };

@@ -210,7 +210,7 @@ impl Node {
             Ok(Some(None)) => {}
             Ok(None) => pull.resume_at = now + ASK_AGAIN,
             Err(error) => {
-                self.resync_broke(id, error);
+                self.answer_failed(id, error, now);
                 return Ok(());
             }
         }
@@ -272,7 +272,7 @@ impl Node {
                 return self.drive(id, now);
             }
             Err(error) => {
-                self.resync_broke(id, error);
+                self.answer_failed(id, error, now);
                 return Ok(());
             }
         };
@@ -291,6 +291,23 @@ impl Node {
             puller.begin_stage(changed);
         }
         self.drive(id, now)
+    }
+
+    /// Ends a resync's pull because of what the peer has answered.
+    fn answer_failed(&mut self, id: PullId, error: PullError, now: Moment) {
+        if matches!(error, PullError::Refused(Refusal::Disk)) {
+            self.note_damaged_source(id, now);
+        }
+        self.resync_broke(id, error);
+    }
+
+    /// L2: the source of this resync cannot supply the rest.
+    fn note_damaged_source(&mut self, id: PullId, now: Moment) {
+        if let Some(Pull { replica, work: Work::Resync(puller), .. }) = self.pulls.get(id)
+            && let Some(replica) = self.replicas.get_mut(replica)
+        {
+            replica.source_is_damaged(puller.order().source.replica, now);
+        }
     }
 
     fn resync_broke(&mut self, id: PullId, error: PullError) {
@@ -406,6 +423,7 @@ impl Node {
                 return Ok(());
             }
             if puller.is_held_up_by_damage() {
+                self.note_damaged_source(id, now);
                 self.fail_pull(id, Refusal::PeerDamaged);
                 return Ok(());
             }

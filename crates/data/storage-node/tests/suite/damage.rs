@@ -363,6 +363,44 @@ fn a_write_onto_a_damaged_entry_is_refused_and_the_node_goes_on() {
 }
 
 #[test]
+fn later_gateways_learn_which_sources_have_damage() {
+    /// Opens the replica in an epoch, some seconds later. Returns the damaged sources, and their age in seconds.
+    fn open(test: &mut Test, epoch: u64, after: u64) -> Option<(Vec<ReplicaId>, u64)> {
+        test.rig.now = test.rig.now + Duration::from_secs(after);
+        test.rig.sent.clear();
+        test.rig.open(Epoch(epoch));
+        let report = test.rig.sent.iter().find_map(|message| match message {
+            Message::OpenReply(reply) => reply.result.clone().ok(),
+            _ => None,
+        });
+        report.expect("an answer").damaged_sources.map(|it| (it.replicas, it.tried_for.as_secs()))
+    }
+    /// Orders a pull, which fails after some seconds.
+    fn pull(test: &mut Test, epoch: u64, peer: ReplicaId, after: u64) {
+        test.rig.say(Message::Resync(Resync {
+            replica: ID,
+            epoch: Epoch(epoch),
+            mode: ResyncMode::Round,
+            common: Point { epoch: EPOCH, seq: Seq(0) },
+            history: start(ID, EPOCH).history,
+            join_at: Seq(3),
+            source_mixed: false,
+            source: Source { node: NodeId(2), address: "peer:1".into(), replica: peer },
+            accepts_loss: false,
+        }));
+        test.rig.now = test.rig.now + Duration::from_secs(after);
+        test.rig.answer(Message::SnapshotList(SnapshotList { replica: peer, result: Err(Refusal::Disk) }));
+    }
+    let (mut test, other) = (Test::new(OFF), ReplicaId(PEER.0 + 1));
+    assert_eq!(open(&mut test, 2, 0), None);
+    pull(&mut test, 2, PEER, 0);
+    assert_eq!(open(&mut test, 3, 1), Some((vec![PEER], 1)));
+    pull(&mut test, 3, other, 300);
+    assert_eq!(open(&mut test, 4, 1), Some((vec![PEER, other], 302)), "a long pull is no reason to forget");
+    assert_eq!(open(&mut test, 5, 30), None, "they may have been repaired meanwhile");
+}
+
+#[test]
 fn a_read_error_of_the_device_counts_as_damage_and_the_node_goes_on() {
     let mut test = Test::new(OFF);
     test.write(0, 32, 7);

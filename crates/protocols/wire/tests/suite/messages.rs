@@ -126,10 +126,15 @@ fn session_messages() -> impl Strategy<Value = Message> {
 
 fn attach_messages() -> impl Strategy<Value = Message> {
     let open = (replica(), any::<(u64, u32, u64, [u8; 16])>(), epoch(), proptest::option::of(holder()));
-    let report = (history(), seq(), any::<(u64, bool, bool)>(), proptest::option::of(seq())).prop_map(
-        |(history, last, (nanos, mixed, shaken), version_bound)| {
+    let sources = (vec(replica(), 1..4), any::<u64>())
+        .prop_map(|(replicas, nanos)| DamagedSources { replicas, tried_for: Duration::from_nanos(nanos) });
+    let added = proptest::option::of((seq(), proptest::option::of(sources)));
+    let report = (history(), seq(), any::<(u64, bool, bool)>(), added).prop_map(
+        |(history, last, (nanos, mixed, shaken), added)| {
+            let (version_bound, damaged_sources) =
+                added.map_or((None, None), |(bound, sources)| (Some(bound), sources));
             let lease_remainder = Duration::from_nanos(nanos);
-            ReplicaReport { history, last, lease_remainder, mixed, shaken, version_bound }
+            ReplicaReport { history, last, lease_remainder, mixed, shaken, version_bound, damaged_sources }
         },
     );
     let start = (replica(), epoch(), history(), point(), any::<bool>(), 0..3_u64);
@@ -546,7 +551,9 @@ proptest! {
         // A field that a later version added may be missing.
         let added = match &message {
             Message::HelloReply(_) => 2,
-            Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.version_bound.is_some() => 8,
+            Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.version_bound.is_some() => {
+                8 + report.damaged_sources.as_ref().map_or(0, |sources| 12 + 8 * sources.replicas.len())
+            }
             Message::StartEpoch(start) if start.skips > 0 => 8,
             Message::Sync(replicas) if !replicas.is_empty() => 4 + 8 * replicas.len(),
             Message::Resync(order) => usize::from(order.accepts_loss),
@@ -573,6 +580,7 @@ proptest! {
         // Absent fields are left out only as long as nothing follows them. Whoever adds one also sends a bound.
         prop_assume!(!matches!(&message, Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.version_bound.is_none()));
         let absent = match &message {
+            Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.damaged_sources.is_none() => 12,
             Message::StartEpoch(start) if start.skips == 0 => 8,
             Message::Sync(replicas) if replicas.is_empty() => 4,
             Message::Write(write) => usize::from(!write.prefers_journal),

@@ -96,6 +96,7 @@ pub(crate) fn report(history: &[(u64, u64)], last: u64) -> ReplicaReport {
         mixed: false,
         shaken: false,
         version_bound: Some(Seq(last)),
+        damaged_sources: None,
     }
 }
 
