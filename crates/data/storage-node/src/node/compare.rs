@@ -34,7 +34,8 @@ impl Node {
         job: ScrubJob,
     ) {
         let report = self.engine.finish_scrub(job);
-        let damaged = report.damaged.len() as u32;
+        let damaged =
+            report.damaged.iter().filter(|it| self.is_within_volume(it.replica, it.extent)).count() as u32;
         self.list_scrubbed(report.damaged);
         self.reply_to_compare(session, asked, Ok(Compared { damaged, ..compared }));
     }

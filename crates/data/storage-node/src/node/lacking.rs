@@ -1,10 +1,11 @@
 //! Tells the cluster managers which blocks the replicas lack. Those that all replicas of a segment lack are lost (rule L5).
 
 use super::Node;
+use super::damage::Site;
 use super::snapshots::view;
 use quoin_api::v1::LackingBlocks;
 use quoin_store::View;
-use quoin_types::{BLOCKS_PER_EXTENT, ReplicaId};
+use quoin_types::{BLOCKS_PER_EXTENT, ExtentIndex, ReplicaId};
 use std::collections::BTreeMap;
 
 /// The most ranges in a heartbeat. All nodes cut their lists at the same places, so that the beginnings can be compared.
@@ -19,7 +20,9 @@ impl Node {
     pub fn lacking_blocks(&self) -> (Vec<LackingBlocks>, bool) {
         let mut all: BTreeMap<ReplicaId, (Vec<LackingBlocks>, usize)> = BTreeMap::new();
         let (mut count, mut examined, mut lacks_more) = (0, 0, false);
-        for (site, blocks) in self.damages.lacking() {
+        for (site, blocks) in
+            self.damages.lacking().filter(|(site, _)| self.is_within_volume(site.replica, site.extent))
+        {
             let (ranges, extents) = all.entry(site.replica).or_default();
             let is_full = count >= RANGES_MAX || examined >= EXTENTS_MAX;
             if is_full || ranges.len() >= RANGES_PER_REPLICA_MAX || *extents >= EXTENTS_PER_REPLICA_MAX {
@@ -53,5 +56,20 @@ impl Node {
             }
         }
         (all.into_values().flat_map(|(ranges, _)| ranges).collect(), lacks_more)
+    }
+
+    /// The damaged extents that are reported.
+    pub(super) fn damage_within_volumes(&self) -> impl Iterator<Item = Site> {
+        self.damages.certain().filter(|site| self.is_within_volume(site.replica, site.extent))
+    }
+
+    /// A damaged block of a map can have entries beyond the volume's end. Nobody needs those or can overwrite them, so
+    /// they are only reported once the volume has grown.
+    pub(super) fn is_within_volume(&self, replica: ReplicaId, extent: ExtentIndex) -> bool {
+        let is_within = self.ends.get(&replica).is_none_or(|end| extent.byte_offset() < *end);
+        if !is_within {
+            quoin_types::mark!("damage.beyond_the_end_of_a_volume");
+        }
+        is_within
     }
 }

@@ -240,6 +240,8 @@ pub struct Node {
     disk_watch: DiskWatch,
     /// Which snapshots of each replica the cluster managers want.
     kept: HashMap<ReplicaId, KeptSnapshots>,
+    /// Where the volume ends, for the replicas that reach beyond that.
+    ends: HashMap<ReplicaId, u64>,
     /// How many extents each unfinished resync found no room for. That much is not granted as credit.
     lacking_room: HashMap<ReplicaId, u64>,
     /// Replicas that could not be created for lack of space.
@@ -312,6 +314,7 @@ impl Node {
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
             disk_watch,
             kept: HashMap::default(),
+            ends: HashMap::default(),
             lacking_room: HashMap::default(),
             uncreated: Vec::new(),
             unchecked: None,
@@ -391,13 +394,13 @@ impl Node {
 
     /// The number of damaged extents that are not repaired yet.
     pub fn damaged_extents(&self) -> usize {
-        self.damages.count()
+        self.damage_within_volumes().count()
     }
 
     /// The same by the id of the volume, for a limited number of volumes.
     pub fn damaged_volumes(&self) -> BTreeMap<u64, u64> {
         let mut volumes = BTreeMap::new();
-        for replica in self.damages.certain().filter_map(|site| self.replicas.get(&site.replica)) {
+        for replica in self.damage_within_volumes().filter_map(|site| self.replicas.get(&site.replica)) {
             *volumes.entry(replica.meta().segment.volume.0).or_default() += 1;
         }
         volumes.into_iter().take(DAMAGED_VOLUMES_MAX).collect()

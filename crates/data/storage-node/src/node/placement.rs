@@ -21,10 +21,20 @@ pub struct Assignment {
     pub epoch: Epoch,
     /// The size of the volume's segments, in bytes.
     pub segment_bytes: u64,
+    /// The size of the volume, if the managers have said it.
+    pub volume_bytes: Option<u64>,
     /// What to do with the replica.
     pub wanted: Wanted,
     /// Which of its snapshots to keep.
     pub snapshots: KeptSnapshots,
+}
+
+impl Assignment {
+    /// The offset in the segment at which the volume ends, unless it fills the segment.
+    fn end_of_volume(&self) -> Option<u64> {
+        let before = u64::from(self.segment.index).saturating_mul(self.segment_bytes);
+        Some(self.volume_bytes?.saturating_sub(before)).filter(|end| *end < self.segment_bytes)
+    }
 }
 
 /// What to do with a replica.
@@ -52,6 +62,7 @@ impl Node {
     pub fn on_assignments(&mut self, assignments: &[Assignment], now: Moment) -> Result<(), Fatal> {
         self.uncreated.clear();
         self.find_unchecked(assignments);
+        self.ends = assignments.iter().filter_map(|it| Some((it.replica, it.end_of_volume()?))).collect();
         for assignment in assignments {
             let id = assignment.replica;
             if assignment.wanted != Wanted::Dropped {

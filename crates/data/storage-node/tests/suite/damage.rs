@@ -363,6 +363,25 @@ fn a_write_onto_a_damaged_entry_is_refused_and_the_node_goes_on() {
 }
 
 #[test]
+fn damage_beyond_the_end_of_a_volume_is_reported_once_that_has_grown() {
+    let mut test = Test::new(OFF);
+    test.write(0, 32, 7);
+    test.rot_entry(1);
+    assert_eq!(test.read(16, 1), mismatch(1, None));
+    test.tick();
+    test.tick();
+    let mut reported_at = |volume_bytes: u64| {
+        let kept =
+            Assignment { wanted: Wanted::Kept, volume_bytes: Some(volume_bytes), ..assignment(ID, 1024) };
+        test.rig.node.on_assignments(&[kept], test.rig.now).unwrap();
+        let node = &test.rig.node;
+        [node.damaged_extents(), node.damaged_volumes().len(), node.lacking_blocks().0.len()]
+    };
+    assert_eq!(reported_at(EXTENT_BYTES), [0; 3]);
+    assert_eq!(reported_at(EXTENT_BYTES + BLOCK_BYTES), [1; 3]);
+}
+
+#[test]
 fn later_gateways_learn_which_sources_have_damage() {
     /// Opens the replica in an epoch, some seconds later. Returns the damaged sources, and their age in seconds.
     fn open(test: &mut Test, epoch: u64, after: u64) -> Option<(Vec<ReplicaId>, u64)> {

@@ -3,7 +3,8 @@
 
 use crate::world::World;
 use quoin_cluster::Replica;
-use quoin_types::ReplicaId;
+use quoin_store::{Engine, View};
+use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId};
 use std::collections::BTreeSet;
 
 /// Checks all storage nodes, after the trims.
@@ -20,7 +21,7 @@ pub(crate) fn check(world: &World) -> Result<(), String> {
         }
         let (engine, index) = (node.engine(), process.index);
         let space = engine.space();
-        if space.used_bytes > 0 {
+        if space.used_bytes > lost_beyond_ends(world, engine) * EXTENT_BYTES {
             let snapshots: Vec<_> = engine.replicas().map(|(id, _)| (id, engine.snapshots(id))).collect();
             return Err(format!(
                 "everything is trimmed, but node {index} uses {} bytes, of which {} are being freed; snapshots {snapshots:?}",
@@ -29,4 +30,21 @@ pub(crate) fn check(world: &World) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// L5: how many extents on a disk are lost beyond the ends of their volumes, where nobody can trim them.
+fn lost_beyond_ends(world: &World, engine: &Engine) -> u64 {
+    let mut count = 0;
+    for volume in world.managers.volumes() {
+        for (segment, _, replica) in volume.replicas() {
+            let within = volume.size_bytes.saturating_sub(u64::from(segment.index) * volume.segment_bytes);
+            let is_lost = |extent: &u64| {
+                let info = engine.extent_info(replica.id, View::Live, ExtentIndex(*extent as u32));
+                info.is_ok_and(|info| info.is_none_or(|info| info.loss.is_some()))
+            };
+            count +=
+                (within.div_ceil(EXTENT_BYTES)..volume.segment_bytes / EXTENT_BYTES).filter(is_lost).count();
+        }
+    }
+    count as u64
 }

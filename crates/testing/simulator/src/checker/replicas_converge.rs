@@ -34,6 +34,9 @@ pub(super) fn check(
             .iter()
             .filter(|snapshot| snapshot.state == SnapshotState::Ready && from < snapshot.size_bytes);
         let views = kept.map(|snapshot| View::Snapshot(snapshot.id)).chain([View::Live]);
+        // L5: what is lost beyond the volume's end stays so.
+        let within = volume.size_bytes.saturating_sub(from).next_multiple_of(EXTENT_BYTES);
+        let bytes = volume.segment_bytes.min(if world.observer.harm.is_any() { within } else { u64::MAX });
         for view in views {
             world.trace.line(world.now, || format!("{}, segment {index}: {view:?} is compared", volume.name));
             let mut first: Option<(ReplicaId, Vec<ExtentContent>)> = None;
@@ -41,7 +44,7 @@ pub(super) fn check(
                 let engine = world.node_index(replica.node).and_then(|node| engines[node].as_mut());
                 let engine =
                     engine.ok_or_else(|| format!("the disk of replica {} cannot be opened", replica.id))?;
-                let content = content(engine, replica.id, view, volume.segment_bytes)
+                let content = content(engine, replica.id, view, bytes)
                     .map_err(|problem| format!("{view:?}: {problem}"))?;
                 match &first {
                     None => first = Some((replica.id, content)),

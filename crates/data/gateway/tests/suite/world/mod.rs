@@ -197,6 +197,7 @@ impl World {
                 segment: SegmentId { volume: self.spec.id, index: segment },
                 generation: Generation(1),
                 segment_bytes: self.spec.segment_bytes,
+                volume_bytes: None,
                 wanted,
                 snapshots: self.kept.clone(),
             })

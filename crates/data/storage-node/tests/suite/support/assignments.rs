@@ -11,6 +11,7 @@ pub(crate) fn assignment(replica: ReplicaId, extents: u64) -> Assignment {
         segment: SegmentId { volume: VolumeId(replica.0), index: 0 },
         generation: Generation(1),
         segment_bytes: extents * EXTENT_BYTES,
+        volume_bytes: None,
         wanted: Wanted::Created,
         snapshots: KeptSnapshots::default(),
     }
