@@ -1,10 +1,11 @@
 //! Faults: how each kind begins and ends.
 
+use crate::checker::never_stalled;
 use crate::disk::Failing;
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::world::{Event, Process, World};
 use quoin_backup::{JobId, Series};
-use quoin_types::{SnapshotId, VolumeId};
+use quoin_types::{SnapshotId, VolumeId, mark};
 use serde::Deserialize;
 
 /// Time enough for clients to connect and make a few requests.
@@ -503,6 +504,11 @@ impl World {
                 self.end_later(Fault::OneWay, from, to, time);
             }
         }
+        if self.now < self.link_back_at + never_stalled::usual(&self.setup) {
+            mark!("faults.link_is_cut_again_at_once");
+            self.link_flapped_at = self.now;
+        }
+        self.link_back_at = self.now + time;
         // The next cut may hit the copy while it catches up, or gets its vote back.
         let until_next = time + self.fault_random.between(LINK_UP_MIN, 2 * SECOND);
         self.link_cut_until = self.now + until_next;

@@ -3,6 +3,7 @@
 //! node only.
 //!
 //! If the link to one of two copies is cut, clients wait until the gateway has noticed, and little longer (rule C3).
+//! If it is cut again before their requests can have been answered, those wait for both cuts.
 //!
 //! Without faults, no request waits for more than a second while its guest migrates (rule T2).
 //!
@@ -24,13 +25,17 @@ pub(crate) fn bound(setup: &Setup) -> Nanos {
     if setup.only_migrates {
         return SECOND;
     }
+    usual(setup) + if setup.only_cuts_a_link { CUT_PAUSE_MAX } else { 0 }
+}
+
+/// The same while no link is cut.
+pub(crate) fn usual(setup: &Setup) -> Nanos {
     let (_, delay) = setup.delay;
     let disk = SLOWEST_SYNC * setup.disk_latency;
     let hedge = setup.timing.hedge_max.as_nanos() as Nanos;
     // A write to part of a block first reads the block, and that read may wait for another write. That makes three
     // round trips, each with the slowest healthy disk, and two hedged reads.
-    let usual = 3 * (2 * delay + disk + held_back(setup)) + 2 * hedge + 50 * MILLISECOND;
-    usual + behind_fills(setup) + if setup.only_cuts_a_link { CUT_PAUSE_MAX } else { 0 }
+    3 * (2 * delay + disk + held_back(setup)) + 2 * hedge + 50 * MILLISECOND + behind_fills(setup)
 }
 
 /// How long a slow disk may delay a write: with so few clients, a storage node holds it back for 100 ms at most. It may

@@ -225,6 +225,10 @@ pub(crate) struct World {
     pub(crate) steady_since: Option<Nanos>,
     /// No other cut of a storage node's link begins before this time.
     pub(crate) link_cut_until: Nanos,
+    /// When the last such cut ends.
+    pub(crate) link_back_at: Nanos,
+    /// When one last began so soon after the one before that a request may have waited for both.
+    pub(crate) link_flapped_at: Nanos,
     /// The most memory and journal that processes have held for others.
     pub(crate) memory_peak: MemoryPeak,
     /// What went wrong.
@@ -271,6 +275,8 @@ impl World {
             healed: false,
             steady_since: None,
             link_cut_until: 0,
+            link_back_at: 0,
+            link_flapped_at: 0,
             memory_peak: MemoryPeak::default(),
             problem: None,
             setup,

@@ -481,7 +481,9 @@ impl World {
 
     /// Whether the bounds on waiting apply to a request.
     fn must_be_quick(&self, index: usize, start: Nanos) -> bool {
-        self.is_steady(start) && self.clients[index].unbounded_at.is_none_or(|at| at < start)
+        self.is_steady(start)
+            && start >= self.link_flapped_at
+            && self.clients[index].unbounded_at.is_none_or(|at| at < start)
     }
 
     /// Checks an answer of a gateway against the configurations that the gateway has used since the request.
