@@ -39,12 +39,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
             found.push((rank, outlook.prefixed(&absence)));
         }
         v1::NodeHealth::Faulty => {
-            let (rank, outlook) = outlook_of_lost_disk(view, node);
-            let outlook = match view.kept_for_blocks_on(node).next() {
-                Some(volume) => format!("; {}", crate::view::drain::may_have_lost_blocks(volume)).into(),
-                None if rank == Rank::Notable => Remark::from("; no volume needs it"),
-                None => outlook,
-            };
+            let (rank, outlook) = outlook_of_faulty(view, node);
             found.push((rank, outlook.prefixed(&format!("storage node {} {}", node.name, message.detail))));
         }
         v1::NodeHealth::Refused if let Some(why) = view.node_shut_out(node) => {
@@ -112,6 +107,24 @@ fn closed(node: &v1::Node, is_paused: bool) -> Option<Remark> {
             Remark { command, ..format!("storage node {name} is being drained, {left}; {held}").into() }
         }
     })
+}
+
+/// Like [`outlook`], for a node that runs but is of no use.
+fn outlook_of_faulty(view: &View<'_>, node: &Node) -> Problem {
+    let (rank, outlook) = outlook_of_lost_disk(view, node);
+    if let Some(volume) = view.kept_for_blocks_on(node).next() {
+        return (rank, format!("; {}", crate::view::drain::may_have_lost_blocks(volume)).into());
+    }
+    if rank != Rank::Notable {
+        return (rank, outlook);
+    }
+    // Such copies have no vote, but their volumes lack a copy until they have caught up.
+    let mut outdated = view.state.outdated_on(node.id);
+    if outdated.any(|(volume, segment, _)| segment.copies() < volume.settings.replicas as usize) {
+        quoin_types::mark!("status.faulty_node_has_outdated_copies");
+        return (Rank::Endangered, "; its copies are outdated".into());
+    }
+    (rank, "; no volume needs it".into())
 }
 
 /// Like [`outlook`], for a node whose disk may be lost. H5: a new disk is offered only if the old one is a likely cause,
