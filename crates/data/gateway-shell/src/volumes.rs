@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 /// How long an NBD client's open keeps trying to reach a cluster manager.
 const OPEN_MAX: Duration = Duration::from_secs(20);
-/// How long an open waits for a turn on a shared volume.
+/// How long an open waits for a turn on a shared volume, or for a rollback.
 const TURN_MAX: Duration = Duration::from_secs(15);
 /// The pause between attempts.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
@@ -68,10 +68,10 @@ pub(super) async fn attach(
                     tracing::warn!(
                         volume,
                         reason = queued.detail,
-                        "refusing a client that got no turn in time"
+                        "refusing a client that has waited too long for its volume"
                     );
                 }
-                let message = format!("it is not this gateway's turn yet: {}", queued.detail);
+                let message = format!("this gateway cannot serve the volume yet: {}", queued.detail);
                 return Err(OpenError::new(Denied, message));
             }
             AttachStep::Wait(queued) => {

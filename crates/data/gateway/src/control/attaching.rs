@@ -25,8 +25,8 @@ pub enum AttachStep {
     Lock,
     /// Send this to the managers, and continue with [`Attaching::on_reply`].
     Call(Box<v1::AttachRequest>),
-    /// It is another gateway's turn. Ask again as soon as the [view has news](crate::shards::Router::has_news_for), or
-    /// after [`v1::Queued::ASK_EVERY`].
+    /// It is another gateway's turn, or a rollback begins. Ask again as soon as the
+    /// [view has news](crate::shards::Router::has_news_for), or after [`v1::Queued::ASK_EVERY`].
     Wait(v1::Queued),
     /// Unwrap these keys, and continue with [`Attaching::on_keys`].
     Unwrap(Vec<WrappedKey>),

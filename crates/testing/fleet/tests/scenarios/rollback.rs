@@ -141,7 +141,12 @@ fn clients_wait_for_an_exclusive_mark_through_changes_of_steward_and_leader() {
         &fleet,
         "volume db admits no clients until its rollback has begun: its leases have not ended",
     );
-    for request in [fleet.gateways[0].attach("db"), to(&["db@monday"]).into()] {
+    // The answer comes at once, because the gateway attaches no other volume meanwhile.
+    let attached = v1::AttachRequest::reply(fleet.ask(&fleet.gateways[0].attach("db")).unwrap()).unwrap();
+    assert_eq!(attached.queued.unwrap().detail, "it is being rolled back");
+    let Request::Attach(attach) = fleet.gateways[0].attach("db") else { unreachable!() };
+    let of_older_gateway = Request::Attach(v1::AttachRequest { knows_turns: false, ..attach });
+    for request in [of_older_gateway, to(&["db@monday"]).into()] {
         assert_eq!(refusal(&mut fleet, request), "rolling_back");
     }
     delete_snapshot(&mut fleet, "db", "monday");

@@ -85,7 +85,11 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     {
         return Ok(step);
     }
-    // A rollback admits clients again within seconds.
+    // A rollback admits clients again within seconds. Only a gateway that cannot ask again gets its answer that late.
+    if volume.rollback.is_some() && request.knows_turns {
+        quoin_types::mark!("source.client_queues_for_rollback");
+        return Ok(queued(volume, "it is being rolled back".to_owned()));
+    }
     if let Some(rollback) = volume.rollback.as_ref().filter(|_| cx.has_time_for(TIME_TO_ATTACH)) {
         return Ok(Step::Wait(Until::RolledBack(rollback.id)));
     }
@@ -116,7 +120,7 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     }
 }
 
-/// Rule T2. The answer never waits for the holder, because the gateway attaches no other volume meanwhile (rule A4).
+/// Rule T2. The answer never waits for the holder.
 fn ask_for_turn(request: &v1::AttachRequest, volume: &Volume, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
     let gateway = GatewayId(request.gateway.clone());
     match cx.duties.turns.ask(cx.state, cx.live, volume, &gateway) {
@@ -126,11 +130,14 @@ fn ask_for_turn(request: &v1::AttachRequest, volume: &Volume, cx: &mut Context<'
                 NameSuccessor { volume: volume.id, gateway: Some(gateway), expected_epoch: volume.epoch };
             Ok(Step::ProposeAlso(command.into()))
         }
-        Verdict::Wait(detail) => {
-            let queued = Some(v1::Queued { volume: volume.id.0, revision: volume.revision, detail });
-            Ok(Step::Answer(v1::AttachReply { queued, ..v1::AttachReply::default() }))
-        }
+        Verdict::Wait(detail) => Ok(queued(volume, detail)),
     }
+}
+
+/// Makes the gateway ask again. While it waits for an answer, it attaches no other volume (rule A4).
+fn queued(volume: &Volume, detail: String) -> Step<v1::AttachReply> {
+    let queued = Some(v1::Queued { volume: volume.id.0, revision: volume.revision, detail });
+    Step::Answer(v1::AttachReply { queued, ..v1::AttachReply::default() })
 }
 
 fn propose_attachment(
