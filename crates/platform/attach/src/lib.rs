@@ -44,6 +44,7 @@ pub use names::{Mark, Names};
 pub use origin::{Origin, OriginError};
 pub use probe::Probe;
 pub use readahead::Readahead;
+pub use selinux::has_selinux_policy;
 pub use session::{Ended, Options, Session, detach, disconnect, has_failed};
 pub use stack::Stack;
 pub use state::State;

@@ -37,6 +37,11 @@ pub(crate) fn prepare(options: &str) -> Result<(), Error> {
     prepared.map_err(Error::io("mount with an SELinux context"))
 }
 
+/// Whether files need labels. The kernel may have SELinux, and its filesystem may be mounted, without any policy.
+pub fn has_selinux_policy() -> bool {
+    detect(Path::new("/")) != Support::Off
+}
+
 fn detect(root: &Path) -> Support {
     // Until a policy is loaded, every process has this label.
     let has_policy = fs::read(root.join("proc/self/attr/current")).is_ok_and(|label| label != b"kernel\0");
@@ -66,6 +71,7 @@ mod tests {
             (label, "system_u:system_r:spc_t:s0\0", Support::NoConfiguration),
             (CONFIGURATION, "", Support::NoFilesystem),
             ("sys/fs/selinux/enforce", "1", Support::On),
+            (label, "kernel\0", Support::Off),
         ] {
             let path = root.path().join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();

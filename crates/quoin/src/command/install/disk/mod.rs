@@ -220,7 +220,7 @@ fn make_filesystem(host: &Host, source: &Source, disk: &Disk) -> Result<(), Fail
 
 /// A new filesystem has no labels for SELinux, while a directory keeps those of its own. Returns a warning.
 fn label(host: &Host, source: &Source, point: &Path) -> Option<String> {
-    if source.device.is_none() || !Path::new("/sys/fs/selinux/enforce").exists() {
+    if source.device.is_none() || !quoin_attach::has_selinux_policy() {
         return None;
     }
     let failure = host.run("restorecon", &["-R", &point.to_string_lossy()]).err();
