@@ -32,12 +32,14 @@ impl Node {
         asked: &Compare,
         compared: Compared,
         job: ScrubJob,
-    ) {
+    ) -> Result<(), Fatal> {
         let report = self.engine.finish_scrub(job);
+        self.engine.ensure_healthy()?;
         let damaged =
             report.damaged.iter().filter(|it| self.is_within_volume(it.replica, it.extent)).count() as u32;
         self.list_scrubbed(report.damaged);
         self.reply_to_compare(session, asked, Ok(Compared { damaged, ..compared }));
+        Ok(())
     }
 
     pub(super) fn on_distrust(&mut self, session: SessionId, order: &Distrust) -> Result<(), Fatal> {

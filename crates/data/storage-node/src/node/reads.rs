@@ -269,10 +269,7 @@ impl Node {
                 self.answer_fetch(session, &fetch, outcome)
             }
             PendingPlan::Merge(id, theirs, plan) => self.finish_merge(id, theirs, plan),
-            PendingPlan::Verify(asked, compared, job) => {
-                self.finish_verify(session, &asked, compared, *job);
-                Ok(())
-            }
+            PendingPlan::Verify(asked, compared, job) => self.finish_verify(session, &asked, compared, *job),
             PendingPlan::Inspect(site, plan) => {
                 let outcome = self.engine.finish_extent(plan);
                 self.inspected(site, outcome)

@@ -370,6 +370,7 @@ impl Engine {
     }
 
     /// Ends a step, after running it here if nobody has. What was written meanwhile does not count as damage.
+    /// If the engine has ended, the report is empty.
     pub fn finish_scrub(&mut self, mut job: ScrubJob) -> ScrubReport {
         job.run();
         let ScrubJob { found, suspects, busy, mut report, .. } = job;
@@ -384,6 +385,11 @@ impl Engine {
                 Some(damage) if self.is_still(map, extent, entry) => report.damaged.push(damage),
                 _ => report.skipped += 1,
             }
+        }
+        // The entries that a failed device cannot read only look damaged.
+        if self.is_poisoned() {
+            quoin_types::mark!("scrub.disk_has_failed");
+            return ScrubReport::default();
         }
         self.statistics.scrubbed_bytes += report.bytes;
         let mismatches = report.damaged.iter().filter(|damage| damage.harm != Harm::Unreadable);

@@ -183,3 +183,13 @@ fn an_extent_that_is_being_written_counts_as_checked() {
     assert_eq!(engine.finish_scrub(job).extents, 1);
     assert_eq!(engine.statistics().scrubbed_bytes, 4 * BLOCK as u64 + 96);
 }
+
+#[test]
+fn a_device_that_has_failed_shows_no_damage() {
+    let (_, dir, mut engine) = with_busy_extent();
+    checkpoint_into_maps(&mut engine);
+    dir.inject(lasting_fault(Operation::Read, "", Effect::InputOutput));
+    let job = engine.start_scrub_of(ONE, View::Live, 0..1).unwrap();
+    assert_eq!(engine.finish_scrub(job).damaged, []);
+    assert!(engine.ensure_healthy().is_err());
+}
