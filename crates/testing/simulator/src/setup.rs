@@ -368,6 +368,8 @@ impl Setup {
             setup.backs_up_groups = setup.has_policy && seed.is_multiple_of(2);
         }
         if setup.rot.is_some() {
+            // Some features above do without the scrub, but nothing else finds damage that nobody reads.
+            setup.scrub_bytes_per_second.get_or_insert(8 << 20);
             setup.has_old_gateway |= !setup.shared && more.one_in(5);
             if more.one_in(2) {
                 let volume = &mut setup.volumes[0];
