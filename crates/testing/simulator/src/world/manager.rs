@@ -179,6 +179,12 @@ impl Managers {
         self.members.iter().position(leads).unwrap_or_default()
     }
 
+    /// Whether the leader calls some storage node faulty.
+    pub(super) fn has_faulty_node(&self, now: Nanos) -> bool {
+        let ManagerProcess { member, clock, .. } = &self.members[self.leader()];
+        member.as_ref().is_some_and(|member| member.view(clock.at(now), |view| view.faulty_count() > 0))
+    }
+
     /// Takes over a manager's state if it is the latest, and then returns the changed volumes as they were before.
     fn update_from(&mut self, index: usize) -> Option<BTreeMap<VolumeId, Volume>> {
         let state = self.members[index].member.as_ref().map(Member::state);
