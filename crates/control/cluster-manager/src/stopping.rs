@@ -3,6 +3,7 @@
 //! A copy counts only if it is known to be in sync and its machine is not in maintenance. So whoever asks before each
 //! reboot never stops a volume.
 
+use crate::findings::Fault;
 use crate::live::Presence;
 use crate::machines::Machines;
 use crate::problems::Triage;
@@ -153,6 +154,12 @@ impl<'a> Stopping<'a> {
         (others.len() < half.len() && !(self.is_down && lacks.is_empty())).then_some(lacks)
     }
 
+    /// Whether a node has a fault that would stop a gateway that reaches it.
+    fn fails(&self, node: NodeId) -> bool {
+        let fault = self.view.fault_of(&self.view.state.nodes()[&node]);
+        fault.is_some_and(|fault| !matches!(fault, Fault::Unreachable { .. }))
+    }
+
     fn lack(&self, volume: &Volume, copy: &v1::Replica) -> Option<Lack> {
         let node = NodeId(copy.node);
         let keeps_gateway =
@@ -160,6 +167,11 @@ impl<'a> Stopping<'a> {
         match copy.health() {
             _ if self.in_maintenance.contains(&node) => Some(Lack::Maintenance),
             _ if self.view.presence(node) != Presence::Online => Some(Lack::Absent),
+            // The gateway may learn of a fault later than the managers, or only with the next crash.
+            v1::ReplicaHealth::InSync if self.fails(node) => {
+                quoin_types::mark!("status.copy_in_sync_on_a_faulty_node");
+                Some(Lack::Unusable)
+            }
             v1::ReplicaHealth::InSync if keeps_gateway() => None,
             v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => Some(Lack::Unusable),
             v1::ReplicaHealth::CatchingUp => Some(Lack::CatchingUp),

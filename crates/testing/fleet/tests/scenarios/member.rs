@@ -570,6 +570,18 @@ fn maintenance_waits_until_the_last_machine_has_caught_up() {
     assert!(ask_with(v1::ReplicaHealth::CatchingUp).ends_with("v (node-1 is catching up)"));
     assert!(ask_with(v1::ReplicaHealth::Missing).ends_with("v (a copy on node-1 cannot be used)"));
     assert_eq!(ask_with(v1::ReplicaHealth::InSync), "");
+
+    // The gateway has not noticed yet that a disk hangs.
+    assert_eq!(maintenance(&mut group, 2, 0), "");
+    group.reply(Request::NodeHeartbeat(v1::NodeHeartbeatRequest {
+        node: 1,
+        disk: vec![1; 16],
+        start_count: 1,
+        capacity_bytes: 1 << 40,
+        disk_stuck_ms: 60_000,
+        ..Default::default()
+    }));
+    assert!(maintenance(&mut group, 2, 60_000).ends_with("v (a copy on node-1 cannot be used)"));
 }
 
 #[test]
