@@ -32,6 +32,12 @@ pub(crate) enum Start {
 /// - a disk without problems in the offline check can be read completely;
 /// - no block ever has content that is not in the history.
 pub(crate) fn exercise(image: &MemDir, start: Start, history: Option<&History>) {
+    if start == Start::AllMaps {
+        // The check would use the summary's digests, and those can put a damaged checksum right (E11).
+        for name in ["summary.0", "summary.1"] {
+            let _ = image.remove(name);
+        }
+    }
     let dir: Arc<dyn Dir> = Arc::new(image.clone());
     let is_well = check(&dir, &mut |_| ()).is_ok_and(|report| report.problems.is_empty());
     let mut text = Bounded(0);
