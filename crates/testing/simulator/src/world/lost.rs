@@ -36,20 +36,24 @@ impl World {
         if self.setup.refills {
             return self.refill(index);
         }
-        if self.nodes[index].node.is_some() {
-            return;
+        let is_up = self.nodes[index].node.is_some();
+        if is_up {
+            // A drain lets the new disk in early. The managers do not refill it if it is so small that it counts as full.
+            if !self.has_lost_voter(index) {
+                return;
+            }
+            quoin_types::mark!("operator.moves_copies_after_the_new_disk");
         }
         self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
         let requests: Vec<Request> =
             self.managers.volumes().flat_map(|volume| self.requests_to_replace(volume, index)).collect();
         let is_aborting = requests.iter().any(|request| matches!(request, Request::AbortChange(_)));
         requests.into_iter().for_each(|request| self.operate(request));
-        if is_aborting {
+        if is_aborting || is_up {
             return;
         }
         let segments = || self.managers.volumes().flat_map(Volume::usable_segments);
-        // Learners do not count: nobody relies on them, and their change is aborted when the disk is replaced.
-        let is_free = !segments().flat_map(Segment::voters).any(|voter| self.is_lost_on(voter, index));
+        let is_free = !self.has_lost_voter(index);
         // A sound disk may be refused: a late request of the disk before it can look like another replacement.
         let refused = self.nodes[index].disk_id.filter(|_| self.nodes[index].refused);
         let unused = refused
@@ -60,6 +64,12 @@ impl World {
         if let Some(disk) = unused {
             self.wipe_refused(index, disk);
         }
+    }
+
+    /// Learners do not count: nobody relies on them, and their change is aborted when the disk is replaced.
+    fn has_lost_voter(&self, index: usize) -> bool {
+        let segments = self.managers.volumes().flat_map(Volume::usable_segments);
+        segments.flat_map(Segment::voters).any(|voter| self.is_lost_on(voter, index))
     }
 
     /// The next requests that move a volume's copies off the lost disk of a node.
