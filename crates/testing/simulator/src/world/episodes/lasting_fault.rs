@@ -8,6 +8,7 @@ use crate::world::promises::{BEAT, FOR_EVER, UNNOTICED_MAX};
 use crate::world::{Defect, Machine, Process, World};
 use quoin_api::v1;
 use quoin_cluster::Segment;
+use quoin_types::mark;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lasting {
@@ -161,6 +162,11 @@ impl World {
         }
         // What no command can do.
         self.end_defects();
+        if self.has_sound_disks && !is_between {
+            // That has killed the node, which may be its third crash in a row.
+            mark!("episodes.port_is_opened_by_a_crash");
+            self.has_sound_disks = false;
+        }
         self.start_lost_nodes();
         match fault {
             Lasting::KilledGateway | Lasting::StoppedGateway => self.restart_gateways(),
