@@ -156,7 +156,14 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.has_backups() {
         finish_backups(world)?;
     }
-    until(world, HEALING_MAX, "not everything is quiet", is_quiet)?;
+    until(world, HEALING_MAX, "not everything is quiet", |world| {
+        let is_quiet = is_quiet(world);
+        if is_quiet && world.operator_waits() {
+            quoin_types::mark!("operator.request_outlasts_the_faults");
+            return false;
+        }
+        is_quiet
+    })?;
     until(world, HEALING_MAX, "snapshots cannot be read", |world| snapshot_clients(world).is_empty())
         .map_err(|problem| format!("{problem}, clients of snapshots {:?}", snapshot_clients(world)))?;
     await_laps(world)?;

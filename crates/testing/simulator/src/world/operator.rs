@@ -20,6 +20,11 @@ impl World {
         self.call_manager(Process::Operator, request);
     }
 
+    /// Whether one of the operator's requests may still take effect.
+    pub(crate) fn operator_waits(&self) -> bool {
+        self.managers.is_called_by(Process::Operator)
+    }
+
     /// Makes a request, and runs the world until it has ended. No other request of its kind may be in flight.
     pub(super) fn inquire(&mut self, request: Request) -> Result<Option<Answer>, String> {
         self.inquiry.awaited = Some(discriminant(&request));
