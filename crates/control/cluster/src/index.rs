@@ -168,7 +168,7 @@ impl Index {
     fn changing_gateway(&mut self, gateway: &GatewayId, revision: u64) -> &mut AtGateway {
         let old = revision.saturating_sub(IDLE_GATEWAY_REVISIONS);
         // All gateways without an entry then get a message, so that has to be rare.
-        if old >= self.gateways_forgotten.max(self.built) + IDLE_GATEWAY_REVISIONS
+        if old.saturating_sub(self.gateways_forgotten.max(self.built)) >= IDLE_GATEWAY_REVISIONS
             && !self.by_gateway.contains_key(gateway)
         {
             self.by_gateway
