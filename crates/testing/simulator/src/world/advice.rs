@@ -86,11 +86,17 @@ impl World {
         loop {
             let answer = self
                 .inquire(Request::GetNode(v1::GetNodeRequest { name: name.into(), rehearse_drain: false }))?;
-            let drain =
-                if let Some(Answer::Reply(Reply::GetNode(node))) = answer { node.drain } else { None };
+            let node = if let Some(Answer::Reply(Reply::GetNode(node))) = answer { Some(node) } else { None };
+            let is_open = node.as_ref().is_some_and(|node| node.mode() == NodeMode::Open);
+            let drain = node.and_then(|node| node.drain);
             match drain {
                 Some(drain) if drain.refillable == Some(true) => break,
                 _ if self.now >= end => return Err(format!("the old disk is still needed: {drain:?}")),
+                // All nodes are opened some seconds after the faults, to end the drains among those.
+                _ if is_open => {
+                    mark!("advice.drain_is_ordered_again");
+                    self.inquire(set_mode(name, NodeMode::Draining))?;
+                }
                 _ => step(self, BEAT)?,
             }
         }
