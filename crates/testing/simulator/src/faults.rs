@@ -495,6 +495,9 @@ impl World {
         let time = self.fault_random.pick(&[50, 2_900, 3_300, 8_000]) * MILLISECOND
             + self.fault_random.below(500 * MILLISECOND);
         let (inbound, outbound) = self.fault_random.pick(&[(true, true), (true, false), (false, true)]);
+        if inbound != outbound {
+            mark!("faults.link_is_cut_one_way");
+        }
         let others = self.nodes.iter().map(|node| node.machine);
         let others: Vec<_> = others.chain(self.gateways.iter().map(|gateway| gateway.machine)).collect();
         for other in others {

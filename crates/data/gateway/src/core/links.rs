@@ -160,10 +160,14 @@ impl LinkTable {
         }
     }
 
-    /// News of credit alone does not break a silence. A node sends it unasked, even if nothing reaches it any more.
+    /// What a node sends unasked does not break a silence, because it does so even if nothing reaches it any more.
     pub(super) fn note_message(&mut self, node: NodeId, message: &Message, now: Moment) {
-        let is_only_credit = matches!(message, Message::Positions(news) if news.replicas.is_empty());
-        if !is_only_credit && let Some(link) = self.links.get_mut(&node) {
+        let is_unasked = match message {
+            Message::Positions(news) => news.replicas.is_empty(),
+            Message::ResyncReport(_) | Message::Damaged(_) => true,
+            _ => false,
+        };
+        if !is_unasked && let Some(link) = self.links.get_mut(&node) {
             link.last_message_at = now;
         }
     }
@@ -307,7 +311,7 @@ impl Links for LinkTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_wire::HeartbeatReply;
+    use quoin_wire::{HeartbeatReply, ResyncReport, ResyncState};
 
     const NODE: NodeId = NodeId(1);
 
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_only_sends_credit_is_silent() {
+    fn a_node_that_answers_nothing_is_silent() {
         let is_cut_despite = |message: Message| {
             let mut links = LinkTable::default();
             let start = Moment::from_nanos(0);
@@ -327,6 +331,9 @@ mod tests {
         };
         let credit = Positions { credit: 1, used: 0, full: false, replicas: Vec::new() };
         assert!(is_cut_despite(Message::Positions(credit)));
+        let (replica, epoch, state) = (ReplicaId(1), Epoch(1), ResyncState::Running);
+        let progress = ResyncReport { replica, epoch, done_bytes: 0, total_bytes: 1, state };
+        assert!(is_cut_despite(Message::ResyncReport(progress)));
         let answer = HeartbeatReply { stamp: 0, granted: Vec::new(), disk_fault: None };
         assert!(!is_cut_despite(Message::HeartbeatReply(answer)));
     }
