@@ -35,6 +35,8 @@ struct Switches {
     uncached_permille: u64,
     failing: Option<Failing>,
     has_failed: bool,
+    /// The files that have lost writes, and whose next sync has to say so.
+    unreported: BTreeSet<String>,
     mount: NonZeroU32,
     /// Only reads of data fail.
     reads_fail: bool,
@@ -85,6 +87,7 @@ impl SimDisk {
             uncached_permille,
             failing: None,
             has_failed: false,
+            unreported: BTreeSet::new(),
             mount: NonZeroU32::MIN,
             reads_fail: false,
             losing_power: false,
@@ -154,6 +157,7 @@ impl SimDisk {
 
     /// The process has ended. Writes that failed syncs have lost may leave the cache before the next one starts.
     pub(crate) fn process_ended(&self) {
+        self.with(|switches| switches.unreported.clear());
         if self.with(|switches| std::mem::take(&mut switches.has_failed) && switches.random.permille(500)) {
             for name in self.dir.list().unwrap_or_default() {
                 let evict = |file: Arc<dyn File>| file.drop_cached(0, file.len()?);
@@ -397,7 +401,10 @@ impl File for SimFile {
         if self.disk.with(|switches| switches.random.permille(NOT_DIRECT_PERMILLE)) {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        self.disk.check(&self.name, true)?;
+        // It has a descriptor of its own, and Linux reports lost writes to each descriptor of the file.
+        self.disk.check(&self.name, true).inspect_err(|_| {
+            self.disk.with(|switches| switches.unreported.insert(self.name.clone()));
+        })?;
         self.disk.take_for(&self.name, slices, offset)?;
         if self.disk.is_losing_power() {
             return self.inner.write_direct_at(slices, offset);
@@ -407,6 +414,10 @@ impl File for SimFile {
 
     fn sync(&self) -> io::Result<()> {
         self.disk.check(&self.name, true)?;
+        if self.disk.with(|switches| switches.unreported.remove(&self.name)) {
+            quoin_types::mark!("disk.sync_fails_after_a_durable_write");
+            return Err(device_error());
+        }
         if self.disk.is_losing_power() {
             return Ok(());
         }
