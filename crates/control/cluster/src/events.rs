@@ -79,6 +79,11 @@ impl Events {
         Self { kept, about_snapshots, last, ..Self::default() }
     }
 
+    /// All that are kept, oldest first.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Event> {
+        self.kept.iter()
+    }
+
     /// The events after this number, oldest first.
     pub fn after(&self, number: u64) -> impl DoubleEndedIterator<Item = &Event> {
         self.kept.iter().skip(self.kept.partition_point(|event| event.number <= number))

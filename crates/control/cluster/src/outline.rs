@@ -65,7 +65,7 @@ impl Outline {
                 .map(|replica| (replica.id, replica.node))
                 .collect(),
             members: served.iter().flat_map(Segment::members).count() as u64,
-            generations: served.iter().map(|segment| segment.generation.0).sum(),
+            generations: served.iter().map(|segment| segment.generation.0).fold(0, u64::wrapping_add),
             is_changing: volume.is_changing(),
             is_creating: volume.replicas().any(|(.., replica)| replica.state == ReplicaState::Creating),
             is_weak,

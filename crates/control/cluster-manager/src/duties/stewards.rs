@@ -56,7 +56,11 @@ impl Impasse {
         let members = volume.segments.iter().flat_map(Segment::members).map(|(replica, _)| replica);
         Self {
             epoch: volume.epoch,
-            generations: volume.segments.iter().map(|segment| segment.generation.0).sum(),
+            generations: volume
+                .segments
+                .iter()
+                .map(|segment| segment.generation.0)
+                .fold(0, u64::wrapping_add),
             replicas: volume.settings.replicas,
             may_go_alone: volume.may_shrink() && view.is_in_demand(volume),
             absent: members.filter(|copy| is_out_of_reach(view, volume, copy)).map(|copy| copy.id).collect(),

@@ -57,7 +57,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         history: state.history.to_message(),
         next_manager: state.counters.manager,
         recoveries: state.recoveries.to_message(),
-        events: state.events.after(0).map(Codec::to_message).collect(),
+        events: state.events.all().map(Codec::to_message).collect(),
         last_event: state.events.last,
         quotas: state.quotas.iter().map(quota_to_message).collect(),
         overcommit_percent: state.overcommit_percent,
