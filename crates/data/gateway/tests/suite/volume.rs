@@ -521,7 +521,9 @@ fn bit_rot_is_repaired_without_any_client() {
         }
         assert_eq!(run.rotted, SIZE >> 16);
         run.world.mend();
-        assert_eq!(run.world.damage(1), (SIZE >> 16, SIZE >> 16));
+        let (found, repaired) = run.world.damage(1);
+        assert!((run.rotted - run.world.checksums_rotted..=run.rotted).contains(&found), "{found} found");
+        assert_eq!(repaired, found);
         assert_eq!(run.world.damage(0), (0, 0));
         run.finish();
     }

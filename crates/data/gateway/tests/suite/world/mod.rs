@@ -90,6 +90,8 @@ pub(crate) struct World {
     pub(crate) sources: sources::Sources,
     pub(crate) keys: keys::Keys,
     pub(crate) turns: turns::Turns,
+    /// How often rot has hit the checksum of a map entry. A node can put that right by itself (E11).
+    pub(crate) checksums_rotted: u64,
 }
 
 /// All times are shorter than in reality, so that leases begin and end within a few thousand steps.
@@ -145,6 +147,7 @@ impl World {
         let mut world = Self {
             now: Moment::from_nanos(1_000_000_000),
             random: Random::new(seed),
+            checksums_rotted: 0,
             core: Core::new(InstanceId([1; 16]), RETAINED_BYTES, timing()),
             slots: Vec::new(),
             spec,
@@ -714,7 +717,9 @@ impl World {
             return false;
         }
         let (file, at) = if in_map {
-            (map, place + self.random.below(96))
+            let byte = self.random.below(96);
+            self.checksums_rotted += u64::from(byte >= 92);
+            (map, place + byte)
         } else {
             let data = dir.open("data", OpenMode::Existing).unwrap();
             let slot = u64::from_le_bytes(entry[..8].try_into().unwrap());
