@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use quoin_e2e::clock::now;
 use quoin_e2e::iscsi::run_tool;
 use quoin_e2e::nbd::Command;
-use quoin_e2e::{Cluster, Dev, http, until};
+use quoin_e2e::{Cluster, Dev, Nbd, Roles, http, until};
 
 const IOPS: f64 = 100.0;
 
@@ -42,4 +42,26 @@ fn nbd_and_iscsi_share_one_limit_which_can_be_removed_while_they_wait() {
     assert!(dev.json(&["volume", "limit", "db", "--none"])["limits"].is_null());
     (0..1000).for_each(|_| assert_eq!(nbd.receive().unwrap().1.unwrap(), [7; 4096]));
     assert!(held_back().is_err(), "the gateway still has the limits");
+}
+
+/// A client that has timed out would otherwise wait behind its own first attempts, and time out again.
+#[test]
+fn the_requests_of_a_replaced_connection_do_not_use_up_the_limit() {
+    let mut roles = Roles::start();
+    roles.quoin(&["volume", "create", "db", "--size", "64MiB", "--iops", "100", "--burst", "100ms"]).ok();
+    let gateway = roles.start_gateway("gateway-a");
+    let name = b"one client, its connection 0";
+    let mut first = Nbd::open_named(gateway, "db", name).unwrap();
+    // Ten seconds of writes, and too few to be withdrawn for their number alone.
+    let last = 999;
+    for block in 0..=last {
+        first.send(Command::Write { fua: false }, block * 4096, &[7; 4096]).unwrap();
+    }
+    // A flush passes the queue, so its answer shows that the gateway has taken all the writes.
+    let flush = first.send(Command::Flush, 0, &[]).unwrap();
+    while first.receive().unwrap().0 != flush {}
+
+    let mut second = Nbd::open_named(gateway, "db", name).unwrap();
+    assert!(second.read(last * 4096, 4096).unwrap() == [0; 4096], "the read has waited for the old writes");
+    assert_eq!(second.read(0, 4096).unwrap(), [7; 4096]);
 }

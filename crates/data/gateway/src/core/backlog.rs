@@ -1,6 +1,6 @@
-//! How much has piled up in a volume that does not answer (rule U7).
+//! How much has piled up in a volume that answers slowly or not at all (rule U7).
 
-use super::Core;
+use super::{Core, Volume};
 use quoin_types::VolumeId;
 
 /// So many unanswered requests are a backlog, even if they carry no data.
@@ -9,9 +9,11 @@ const REQUESTS_MAX: usize = 1024;
 const OVERRUN_FACTOR: usize = 2;
 
 impl Core {
-    /// Whether a volume holds so much that the requests of clients that have gone must be withdrawn.
+    /// Whether the requests of clients that have gone must be withdrawn. Under an I/O limit even a few are too many: a
+    /// client that has timed out would find its repeats behind them, and time out again.
     pub fn has_backlog(&self, id: VolumeId) -> bool {
-        self.is_full(id) || self.volumes.get(&id).is_some_and(|volume| volume.unanswered() > REQUESTS_MAX)
+        let is_behind = |volume: &Volume| volume.unanswered() > REQUESTS_MAX || !volume.throttle.is_empty();
+        self.is_full(id) || self.volumes.get(&id).is_some_and(is_behind)
     }
 
     /// Whether it has a backlog, and no majority or no turn to work it off with.

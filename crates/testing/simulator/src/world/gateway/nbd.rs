@@ -15,6 +15,7 @@ use quoin_nbd::{
 };
 use quoin_replication::writer::Failure;
 use quoin_types::VolumeId;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -250,11 +251,26 @@ impl World {
         self.note_end_of(index, conn);
         let Some(running) = self.running_gateway(index) else { return };
         let Some(session) = running.nbd_sessions.remove(&conn) else { return };
+        let left = running.nbd_requests.extract_if(|_, request| request.conn == conn);
+        let left: Vec<_> = left.map(|(ticket, _)| ticket).collect();
         if let (Some(told), Some(serving)) = (session.described, session.serving) {
-            running.home_mut(told.id).connections.remove(serving.id);
+            let shard = running.home_mut(told.id);
+            shard.connections.remove(serving.id);
+            if !left.is_empty() && shard.core.has_backlog(told.id) {
+                self.withdraw_requests(index, told.id, left);
+            }
         }
-        running.nbd_requests.retain(|_, request| request.conn != conn);
         self.gateway_may_have_news(index);
+    }
+
+    /// Rule U7. The newest go first, so that none begins because an older one has gone.
+    fn withdraw_requests(&mut self, index: usize, volume: VolumeId, mut tickets: Vec<Ticket>) {
+        quoin_types::mark!("connections.backlog_withdrawn");
+        tickets.sort_unstable_by_key(|ticket| Reverse(ticket.0));
+        self.gateway_event(index, |running, now| {
+            let core = &mut running.home_mut(volume).core;
+            tickets.into_iter().for_each(|ticket| core.withdraw(volume, ticket, now));
+        });
     }
 
     pub(super) fn hang_up(&mut self, index: usize, conn: ConnId) {
