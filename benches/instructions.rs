@@ -14,11 +14,14 @@ use std::path::{Path, PathBuf};
 const VOLUME_BYTES: u64 = 64 << 20;
 /// A count is marked if it is so many times its bound.
 const TOLERANCE: f64 = 1.1;
+/// Callgrind counts `rep movsb` and `rep stosb` once for each byte, so glibc must copy and clear memory without them.
+const TUNABLES: &str =
+    "glibc.cpu.x86_rep_movsb_threshold=1000000000:glibc.cpu.x86_rep_stosb_threshold=1000000000";
 const READS: Clients = Clients { action: Action::Read, bytes: 4096, order: Order::Scattered, threads: 32 };
 const LOG: Clients = Clients { action: Action::Commit, bytes: 8192, order: Order::Sequential, threads: 1 };
 /// Each has the requests of a round, and the bound for the instructions of one.
 const WORKLOADS: [(&str, Clients, u64, Option<f64>); 4] = [
-    ("cached reads of 4 KiB", READS, 4096, Some(37_500.0)),
+    ("cached reads of 4 KiB", READS, 4096, Some(33_000.0)),
     ("commits of 8 KiB", LOG, 512, Some(235_000.0)),
     ("writes of 4 KiB", Clients { action: Action::Write, ..READS }, 4096, Some(70_000.0)),
     ("commits of 4 KiB", Clients { action: Action::Commit, ..READS }, 4096, None),
@@ -83,6 +86,7 @@ fn measure(quoin: &Path, rounds: u32) -> [[f64; 2]; WORKLOADS.len()] {
         let mut command =
             program("strace", &["-Df", "--seccomp-bpf", "--trace=prctl", "--inject=prctl:error=EINVAL"]);
         command.args(["valgrind", "--tool=callgrind", "--fair-sched=yes", "--vgdb-poll=500", &counts]);
+        command.env("GLIBC_TUNABLES", TUNABLES);
         Background::start(command.arg(quoin).args([role, "--config"]).arg(config).env("QUOIN_MACHINE", name))
     };
     let node = |name| {
