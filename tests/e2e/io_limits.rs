@@ -52,9 +52,10 @@ fn the_requests_of_a_replaced_connection_do_not_use_up_the_limit() {
     let gateway = roles.start_gateway("gateway-a");
     let name = b"one client, its connection 0";
     let mut first = Nbd::open_named(gateway, "db", name).unwrap();
+    first.write(0, &[7; 4096]).unwrap();
     // Ten seconds of writes, and too few to be withdrawn for their number alone.
     let last = 999;
-    for block in 0..=last {
+    for block in 1..=last {
         first.send(Command::Write { fua: false }, block * 4096, &[7; 4096]).unwrap();
     }
     // A flush passes the queue, so its answer shows that the gateway has taken all the writes.
