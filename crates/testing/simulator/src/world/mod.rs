@@ -210,6 +210,8 @@ pub(crate) struct World {
     last_reader: Option<NodeId>,
     /// The number of map entries that have rotted.
     pub(crate) entries_rotted: u64,
+    /// The entries that were given another checksum.
+    wrong_checksums: Vec<(rot::Place, rot::StoredEntry)>,
     /// Whether each machine has power, and the number of its boot.
     machines: Vec<(bool, u64)>,
     pub(crate) disk_random: Random,
@@ -266,6 +268,7 @@ impl World {
             rotation: None,
             last_reader: None,
             entries_rotted: 0,
+            wrong_checksums: Vec::new(),
             machines: vec![(true, 1); machines],
             disk_random: Random::split(seed, 4),
             fault_random: Random::split(seed, 5),

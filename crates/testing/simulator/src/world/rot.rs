@@ -10,6 +10,8 @@ use std::sync::Arc;
 /// The size of a map's entry for an extent. The entries follow the map's header.
 const ENTRY_BYTES: u64 = 96;
 const ENTRIES_FROM: u64 = 4096;
+/// Where an entry has its checksum.
+const CHECKSUM_FROM: u64 = 92;
 /// How often a map gets a bad sector instead, which takes dozens of extents.
 const BAD_SECTOR_PERMILLE: u64 = 100;
 /// How often a block is damaged on further copies, where that may happen.
@@ -56,11 +58,20 @@ impl StoredEntry {
     pub(super) fn version(&self) -> Version {
         quoin_types::Seq(self.word(8))
     }
+
+    fn checksum(&self) -> &[u8] {
+        &self.0[CHECKSUM_FROM as usize..]
+    }
 }
 
 impl Place {
     fn entry_offset(self) -> u64 {
         ENTRIES_FROM + u64::from(self.extent.0) * ENTRY_BYTES
+    }
+
+    /// The block of the map whose digest covers the entry.
+    fn checksum_block(self) -> u64 {
+        (self.entry_offset() + CHECKSUM_FROM) / BLOCK_BYTES
     }
 }
 
@@ -179,9 +190,26 @@ impl World {
     }
 
     pub(super) fn replace_entry(&mut self, place: Place, entry: &StoredEntry) -> bool {
+        if self.stored_entry(place).is_some_and(|old| old.checksum() != entry.checksum()) {
+            self.note_wrong_checksum(place, *entry);
+        }
         let is_replaced = self.map(place).is_some_and(|map| overwrite(&*map, &entry.0, place.entry_offset()));
         self.entries_rotted += u64::from(is_replaced);
         is_replaced
+    }
+
+    /// E11: a node can put one checksum of a block right. A second that goes wrong before then costs the whole block.
+    fn note_wrong_checksum(&mut self, place: Place, entry: StoredEntry) {
+        let is_the_second = self.wrong_checksums.iter().any(|(other, wrong)| {
+            (other.replica, other.checksum_block()) == (place.replica, place.checksum_block())
+                && other.extent != place.extent
+                && self.stored_entry(*other).is_some_and(|stored| stored.checksum() == wrong.checksum())
+        });
+        if is_the_second {
+            quoin_types::mark!("faults.two_wrong_checksums_in_a_block");
+            self.note_lost_map_block(place, place.checksum_block());
+        }
+        self.wrong_checksums.push((place, entry));
     }
 
     /// Flips a bit of an entry, or gives it the content of the next one. Returns whether there was an entry.
@@ -203,11 +231,16 @@ impl World {
         let at = place.entry_offset();
         if self.nodes[place.node].disk.files().add_bad_sector(&format!("map.{}", place.replica), at).is_ok() {
             self.entries_rotted += 1;
-            let page = (at - ENTRIES_FROM) / BLOCK_BYTES * BLOCK_BYTES;
-            let segment = place.offset - place.extent.byte_offset();
-            let [first, end] = [page / ENTRY_BYTES, (page + BLOCK_BYTES).div_ceil(ENTRY_BYTES)];
-            self.note_damage(place, segment + first * EXTENT_BYTES..segment + end * EXTENT_BYTES);
+            self.note_lost_map_block(place, at / BLOCK_BYTES);
         }
+    }
+
+    /// Counts all extents as damaged that have a part of their entry in this block of the place's map.
+    fn note_lost_map_block(&mut self, place: Place, block: u64) {
+        let page = block * BLOCK_BYTES - ENTRIES_FROM;
+        let segment = place.offset - place.extent.byte_offset();
+        let [first, end] = [page / ENTRY_BYTES, (page + BLOCK_BYTES).div_ceil(ENTRY_BYTES)];
+        self.note_damage(place, segment + first * EXTENT_BYTES..segment + end * EXTENT_BYTES);
     }
 
     /// Returns whether the data file had the block. It is found by its checksum, because its entry may wait in memory.
