@@ -273,22 +273,27 @@ mod tests {
         assert_eq!(open_files(), 1);
     }
 
-    /// Asking may fetch what is asked about, so each answer is about other pages, and too many to arrive meanwhile.
     #[test]
     fn a_map_knows_which_pages_are_cached() {
         const PLACE: u64 = 4 << 20;
+        const TRIES: usize = 50;
         let (_path, dir) = dir();
         let file = dir.open("map", OpenMode::CreateNew).unwrap();
         file.write_at(&vec![7; 3 * PLACE as usize], 0).unwrap();
         file.sync().unwrap();
-        file.drop_cached(0, 3 * PLACE).unwrap();
-        let map = dir.open_map("map").unwrap();
-        map.read_at(&mut vec![0; PLACE as usize], PLACE).unwrap();
-        assert!(map.is_cached(PLACE..PLACE + 96));
+        let only_the_middle_cached = || {
+            file.drop_cached(0, 3 * PLACE).unwrap();
+            let map = dir.open_map("map").unwrap();
+            map.read_at(&mut vec![0; PLACE as usize], PLACE).unwrap();
+            assert!(map.is_cached(PLACE..PLACE + 96) && map.is_cached(PLACE..2 * PLACE));
+            map
+        };
         // Where the filesystem does not say, as in some containers, everything counts as cached.
-        let is_silent = !map.knows_cache();
-        assert_eq!(map.is_cached(0..PLACE), is_silent);
-        assert!(map.is_cached(PLACE..2 * PLACE));
-        assert_eq!(map.is_cached(PLACE..3 * PLACE), is_silent);
+        let knows_cache = only_the_middle_cached().knows_cache();
+        for range in [0..PLACE, PLACE..3 * PLACE] {
+            // Asking fetches the pages. If the processor is emulated, all of them may arrive before the answer.
+            let is_missed = (0..TRIES).any(|_| !only_the_middle_cached().is_cached(range.clone()));
+            assert_eq!(is_missed, knows_cache, "{range:?}");
+        }
     }
 }
