@@ -188,17 +188,20 @@ pub(crate) fn change(volume: &Volume) -> Option<String> {
 
 /// One line for each node, role and health, worst first. So a volume of 4,000 segments still fits a screen.
 pub(crate) fn copies(volume: &Volume, names: &BTreeMap<u64, String>, paint: Paint) -> Vec<String> {
+    let name =
+        |group: &Group| names.get(&group.node).cloned().unwrap_or_else(|| format!("node {}", group.node));
+    let groups = Group::all_of(volume);
+    let width = groups.iter().map(|group| name(group).len()).max().unwrap_or(0);
     let line = |group: Group| {
-        let name = names.get(&group.node).cloned().unwrap_or_else(|| format!("node {}", group.node));
         let (mood, state) = group.describe(volume.attachment.is_some());
         let part = group.part.map(|part| format!("{part}, ")).unwrap_or_default();
         let count = match volume.segments.len() > 1 {
             true => format!("  {}", words::count(group.replicas, "segment", "segments")),
             false => String::new(),
         };
-        format!("{name}{count}  {part}{}", paint.mood(mood, &state))
+        format!("{:width$}{count}  {part}{}", name(&group), paint.mood(mood, &state))
     };
-    Group::all_of(volume).into_iter().map(line).collect()
+    groups.into_iter().map(line).collect()
 }
 
 #[cfg(test)]
@@ -218,6 +221,14 @@ mod tests {
                 "node-1  in sync",
             ]
         );
+    }
+
+    #[test]
+    fn the_states_of_copies_line_up() {
+        let names = BTreeMap::from([(3, "host-3-nvme0n1".to_owned())]);
+        let lines = copies(&a_volume(), &names, Paint::none());
+        assert_eq!(lines[0], "host-3-nvme0n1  missing: connection refused");
+        assert_eq!(lines[2], "node 1          in sync");
     }
 
     #[test]
