@@ -1,5 +1,6 @@
 //! A cluster that is set up from the example files, as deploy/README.md describes it.
 
+use quoin_e2e::files::package;
 use quoin_e2e::machines::{Machine, Machines};
 use quoin_e2e::manual::example;
 
@@ -118,4 +119,10 @@ fn the_shared_console_returns_after_a_reboot_and_stops_with_the_package() {
     assert!(machine.until(&log_in).stdout.contains("alice"));
     machine.sh("dpkg --remove quoin").ok();
     machine.sh("pgrep --list-full --euid quoin").code(1);
+
+    machine.upload(&package(".deb"), "quoin.deb");
+    let said = machine.sh("dpkg --install quoin.deb").ok().stdout;
+    let start = said.lines().find(|line| line.starts_with("systemctl start")).expect(&said);
+    machine.sh(start).ok();
+    assert!(machine.until(&log_in).stdout.contains("alice"));
 }
