@@ -154,10 +154,11 @@ impl World {
         if has_clock {
             return super::policy::wall_clock();
         }
-        // B5: the new numbers may be lower than those of heads that are still on their way. So the operator stops the
-        // movers, and waits for their last requests.
+        // B5: the new numbers may be those of heads or results that are still on their way, or lower. So the operator
+        // stops the movers, and waits for their last requests.
         (0..self.movers.len()).for_each(|index| self.kill(Process::Mover(index), 0));
         self.bucket.drop_movers_calls();
+        self.managers.drop_movers_calls();
         0
     }
 

@@ -150,6 +150,13 @@ impl Managers {
         self.backups = Backups::default();
     }
 
+    /// No heartbeat that a mover has sent so far will arrive any more.
+    pub(super) fn drop_movers_calls(&mut self) {
+        if self.calls.extract_if(.., |_, call| matches!(call.caller, Process::Mover(_))).count() > 0 {
+            quoin_types::mark!("rebuild.drops_heartbeat_of_mover");
+        }
+    }
+
     /// The manager that a call goes to.
     pub(super) fn callee(&self, call: u64) -> Option<usize> {
         self.calls.get(&call).map(|call| call.member)
