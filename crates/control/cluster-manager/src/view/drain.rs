@@ -102,10 +102,10 @@ pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String>
 /// Whether all of a node's copies could be made again from others, if need be after one of two has continued alone.
 pub(crate) fn is_dispensable(view: &View<'_>, node: &Node) -> bool {
     let has_others = |(id, segment, _): (SegmentId, &Segment, &Replica)| {
-        let is_left = |copy: &Replica| copy.node != node.id && view.state.is_there(copy);
-        let could_go_alone = |copy: &Replica| is_left(copy) && view.may_be_left_alone(segment, copy);
-        segment.is_majority(is_left)
-            || (view.state.volumes()[&id.volume].may_shrink() && segment.voters().any(could_go_alone))
+        let volume = &view.state.volumes()[&id.volume];
+        let is_left = |copy: &Replica| copy.node != node.id && view.has_working_node(copy);
+        let could_go_alone = |copy: &Replica| is_left(copy) && view.could_go_alone(volume, segment, copy);
+        segment.is_majority(is_left) || (volume.may_shrink() && segment.voters().any(could_go_alone))
     };
     view.state.last_resorts_on(node).next().is_none()
         && view.state.needed_on(node.id).all(has_others)

@@ -15,6 +15,20 @@ impl View<'_> {
             && (!is_joint || self.state.supports(Feature::OutdatedCopies))
     }
 
+    /// H2: whether nothing is known that would keep this copy from continuing alone. Until a gateway has checked it, that
+    /// takes its node's word.
+    pub(crate) fn could_go_alone(&self, volume: &Volume, segment: &Segment, copy: &Replica) -> bool {
+        if !self.may_be_left_alone(segment, copy) {
+            return false;
+        }
+        let is_whole = self.live.current_report(volume).is_some_and(|report| report.is_whole(copy));
+        let is_in_doubt = !is_whole && self.is_doubted_by(volume, copy.node);
+        if is_in_doubt {
+            quoin_types::mark!("status.other_copy_is_in_doubt");
+        }
+        !is_in_doubt
+    }
+
     /// Whether a client, a job or a new copy needs the volume. Checks of its copies and trims can wait.
     pub(crate) fn is_in_demand(&self, volume: &Volume) -> bool {
         let must_change = |segment: &Segment| {
@@ -54,18 +68,18 @@ impl View<'_> {
         let works = |copy: &Replica| {
             self.has_working_node(copy) && report.is_none_or(|it| !it.misses(copy) && !it.has_failed(copy))
         };
-        let can_go_alone = |copy: &Replica| works(copy) && report.is_none_or(|report| report.is_whole(copy));
+        let is_fit = |copy: &Replica| works(copy) && report.is_none_or(|report| report.is_whole(copy));
         let has_failed = |copy: &Replica| report.is_some_and(|report| report.has_failed(copy));
         let mut lacking =
             volume.served_segments().iter().filter(|segment| !segment.is_majority(works)).peekable();
         lacking.peek().is_some()
             && lacking.all(|it| {
-                it.voters().any(|copy| self.may_be_left_alone(it, copy) && can_go_alone(copy))
+                it.voters().any(|copy| self.could_go_alone(volume, it, copy) && is_fit(copy))
                     && !it.voters().any(has_failed)
             })
     }
 
-    fn has_working_node(&self, copy: &Replica) -> bool {
+    pub(super) fn has_working_node(&self, copy: &Replica) -> bool {
         self.state.is_there(copy) && self.fault_of(&self.state.nodes()[&copy.node]).is_none()
     }
 }

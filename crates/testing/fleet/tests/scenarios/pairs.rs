@@ -22,6 +22,10 @@ fn with_pair() -> Fleet {
     fleet
 }
 
+fn advises_new_disk(fleet: &Fleet) -> bool {
+    fleet.status(true).findings.iter().any(|it| it.command.starts_with("quoin disk replace"))
+}
+
 /// Leaves a volume detached, with copies that have to be checked.
 fn end_uncleanly(fleet: &mut Fleet, name: &str) {
     fleet.ask(&fleet.gateways[1].attach(name)).unwrap();
@@ -92,9 +96,6 @@ fn a_spare_machine_does_not_cost_a_vote_before_it_gets_the_copy() {
 #[test]
 fn a_disk_is_not_to_be_replaced_while_the_other_copy_is_only_about_to_get_its_vote() {
     let mut fleet = with_pair();
-    let is_advised = |fleet: &Fleet| {
-        fleet.status(true).findings.iter().any(|it| it.command.starts_with("quoin disk replace"))
-    };
     let is_joint = |fleet: &Fleet| {
         let change = named(fleet, "growing").segments[0].change.clone();
         change.is_some_and(|change| change.stage == quoin_cluster::ChangeStage::Joint)
@@ -109,13 +110,38 @@ fn a_disk_is_not_to_be_replaced_while_the_other_copy_is_only_about_to_get_its_vo
     fleet.gateways.iter_mut().for_each(|gateway| gateway.stop(&mut fleet.managers));
     for _ in 0..90 {
         fleet.run(SECOND);
-        assert!(is_joint(&fleet) && !is_advised(&fleet));
+        assert!(is_joint(&fleet) && !advises_new_disk(&fleet));
     }
 
     fleet
         .call(v1::DeleteVolumeRequest { name: "growing".into(), force: true, ..Default::default() })
         .unwrap();
-    fleet.until(MINUTE, is_advised);
+    fleet.until(MINUTE, advises_new_disk);
+}
+
+#[test]
+fn a_copy_that_has_lost_power_is_not_said_to_continue_alone() {
+    let mut fleet = with_pair();
+    fleet.gateways[1].is_idle = true;
+    fleet.nodes[0].kill();
+    fleet.until(5 * MINUTE, advises_new_disk);
+    assert_says(&fleet, "the other one continues alone");
+
+    fleet.nodes[1].doubt_copies(&fleet.managers.leader().state());
+    fleet.run(MINUTE);
+    assert_says(&fleet, "writes wait until it is back");
+    assert!(!advises_new_disk(&fleet));
+}
+
+#[test]
+fn a_disk_is_not_to_be_replaced_while_the_other_one_hangs() {
+    let mut fleet = with_pair();
+    fleet.gateways[1].is_idle = true;
+    fleet.nodes[0].kill();
+    fleet.until(5 * MINUTE, advises_new_disk);
+    fleet.nodes[1].defect = Some(quoin_fleet::Defect::DiskHangs);
+    fleet.run(MINUTE);
+    assert!(!advises_new_disk(&fleet));
 }
 
 #[test]
