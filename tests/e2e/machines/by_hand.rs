@@ -78,10 +78,10 @@ fn a_cluster_from_the_example_files_survives_a_reboot_and_the_loss_of_a_machine(
     for (role, disk) in [("cluster-manager", ""), ("storage-node", "-sdb"), ("gateway", "")] {
         let said =
             first.sh(&format!("quoin {role} --config /etc/quoin/{role}{disk}.toml --check-config")).ok();
-        // The root of a container is an overlay, which is worth a warning.
+        // The root of a container is an overlay, and the checkout with its disks may be in /tmp. Both are worth a warning.
         let mut warnings = said.stderr.lines().filter(|line| line.contains("warning"));
         assert!(
-            warnings.all(|line| line.contains("on an overlay")),
+            warnings.all(|line| line.contains("may be lost, because")),
             "a role that runs passes its check: {}",
             said.stderr
         );
