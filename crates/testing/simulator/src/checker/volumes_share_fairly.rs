@@ -20,6 +20,10 @@ pub(crate) fn answered(habit: Option<Habit>, waited: Nanos) -> Result<(), String
 
 /// Checks what the volumes with small writes have got.
 pub(crate) fn shares_are_even(world: &World) -> Result<(), String> {
+    // Disks that take any number of requests at once have nothing to share out.
+    if world.setup.disk_writes_per_second.is_none() {
+        return Ok(());
+    }
     let greedy =
         world.clients.iter().filter(|client| matches!(client.habit, Some(Habit::SmallWrites { .. })));
     let writes: Vec<u64> = greedy.map(|client| client.answers).collect();

@@ -40,6 +40,7 @@ impl World {
                 return 3 * MILLISECOND;
             }
             Habit::Commits { .. } if self.clients_of(self.clients[index].volume).next() != Some(index) => {
+                quoin_types::mark!("habits.client_writes_beside_commits");
                 self.clients[index].habit = Some(Habit::SmallWrites { depth: 1 });
             }
             Habit::Commits { .. } if open == 0 && logged % 2 == 1 => self.ask_flush(index),
