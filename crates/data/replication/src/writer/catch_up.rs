@@ -108,7 +108,7 @@ impl Segment {
                 let reason = format!("it has write {}, but {} is the last one", end.seq, self.log.last());
                 return self.voters[index].fail(reason);
             }
-            if end.seq.next() >= self.log.floor() && self.voters[index].catch_up != CatchUp::Round {
+            if end.seq.next() >= self.log.floor() && self.may_resend(index, end.seq, now) {
                 return self.resend(index, end.seq, shaken, now, links);
             }
         } else if end == base.expect && self.log.floor() == base.position.next() && base.suits(report) {
@@ -119,6 +119,21 @@ impl Segment {
             }
         }
         self.pull(index, now, links);
+    }
+
+    /// Whether a voter may get the writes after its position again. If it has refused them, and no other has them to pull
+    /// from, it is asked again after a pause: its disk may have a new format by then.
+    fn may_resend(&self, index: usize, position: Seq, now: Moment) -> bool {
+        let voter = &self.voters[index];
+        if voter.catch_up != CatchUp::Round {
+            return true;
+        }
+        let has_paused = now.since(voter.requested_at) >= self.config.timing.retry;
+        let is_due = has_paused && self.source_for(index).is_none_or(|source| source.accepted() <= position);
+        if is_due {
+            quoin_types::mark!("stream.resent_for_lack_of_a_source");
+        }
+        is_due
     }
 
     /// W2: sends a short gap again from memory.

@@ -191,6 +191,27 @@ fn w2_a_write_onto_a_damaged_entry_makes_its_voter_pull() {
 }
 
 #[test]
+fn w2_a_write_that_all_voters_refuse_is_sent_again_after_a_pause() {
+    let links = &mut Sent::default();
+    let mut segment = running(links, 1);
+    (1..=2).for_each(|token| write_zeros(&mut segment, links, token));
+    for replica in 0..3 {
+        position(&mut segment, links, replica, 1, 1);
+        let refused =
+            Refused { replica: ReplicaId(replica), epoch: Epoch(1), seq: Seq(2), reason: Refusal::Disk };
+        segment.on_refused(&refused, at(3), links);
+    }
+    (0..3).for_each(|replica| opened(&mut segment, links, 1, replica, report(&[(1, 1)], 1)));
+    segment.tick(at(4), links);
+    assert!(!segment.is_available());
+
+    segment.tick(at(500), links);
+    (0..3).for_each(|replica| position(&mut segment, links, replica, 2, 2));
+    assert!(links.resyncs().is_empty());
+    assert!(segment.status().iter().all(|voter| voter.health == VoterHealth::InSync));
+}
+
+#[test]
 fn r3_a_repair_names_a_live_voter_that_was_not_tried() {
     let links = &mut Sent::default();
     let mut segment = running(links, 1);
