@@ -93,10 +93,7 @@ impl World {
                 Some(drain) if drain.refillable == Some(true) => break,
                 _ if self.now >= end => return Err(format!("the old disk is still needed: {drain:?}")),
                 // All nodes are opened some seconds after the faults, to end the drains among those.
-                _ if is_open => {
-                    mark!("advice.drain_is_ordered_again");
-                    self.inquire(set_mode(name, NodeMode::Draining))?;
-                }
+                _ if is_open => _ = self.inquire(set_mode(name, NodeMode::Draining))?,
                 _ => step(self, BEAT)?,
             }
         }
