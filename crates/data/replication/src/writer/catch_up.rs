@@ -121,8 +121,8 @@ impl Segment {
         self.pull(index, now, links);
     }
 
-    /// Whether a voter may get the writes after its position again. If it has refused them, and no other has them to pull
-    /// from, it is asked again after a pause: its disk may have a new format by then.
+    /// Whether a voter may get the writes after its position again. If it could not take them, and no other has them to
+    /// pull from, it is asked again after a pause: its disk may have room or a new format by then.
     fn may_resend(&self, index: usize, position: Seq, now: Moment) -> bool {
         let voter = &self.voters[index];
         if voter.catch_up != CatchUp::Round {
