@@ -26,7 +26,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
 /// A storage node that is shut out, and what happens to its copies. Nothing is wrong with its disk.
 pub(super) fn of_node(view: &View<'_>, node: &Node, why: ShutOut) -> Problem {
     let name = &node.name;
-    let (rank, copies) = outlook(view.state, node, view.duties.repair.outlook(node.id));
+    let (rank, copies) = outlook(view.state, node, view.repair_outlook(node));
     let advice = way_back(Role::StorageNode, name).then(copies);
     (rank, advice.as_advice_for(format!("storage node {name} {}", why.reason())))
 }

@@ -23,7 +23,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
     let mut found = Vec::new();
     match message.health() {
         v1::NodeHealth::Unreachable => {
-            let (rank, outlook) = match view.duties.repair.outlook(node.id) {
+            let (rank, outlook) = match view.repair_outlook(node) {
                 Some(Outlook::Empty) if let Some(volume) = view.kept_for_blocks_on(node).next() => (
                     Rank::Endangered,
                     format!("; {}", crate::view::drain::may_have_lost_blocks(volume)).into(),
@@ -130,7 +130,7 @@ fn outlook_of_faulty(view: &View<'_>, node: &Node) -> Problem {
 /// Like [`outlook`], for a node whose disk may be lost. H5: a new disk is offered only if the old one is a likely cause,
 /// and all volumes can do without it.
 fn outlook_of_lost_disk(view: &View<'_>, node: &Node) -> Problem {
-    let planned = view.duties.repair.outlook(node.id);
+    let planned = view.repair_outlook(node);
     let (rank, remark) = outlook(view.state, node, planned);
     if planned != Some(Outlook::NoRoom)
         || view.may_keep_disk(node)

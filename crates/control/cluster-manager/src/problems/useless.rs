@@ -48,7 +48,7 @@ fn troubled(view: &View<'_>, node: &Node, count: usize, trouble: &Trouble) -> Re
     let (volume, time) = (volume(view, trouble.segment.volume), in_words(trouble.idle));
     let left = trouble.limit.saturating_sub(trouble.idle);
     let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
-        (true, true) => ("copy", outlook(view.state, node, view.duties.repair.outlook(node.id)).1),
+        (true, true) => ("copy", outlook(view.state, node, view.repair_outlook(node)).1),
         (true, false) => (
             "copy",
             format!("; it will be replaced in {} if another disk can take it", in_words(left)).into(),

@@ -5,6 +5,7 @@ use crate::live::Presence;
 use crate::machines::{Machine, Machines, manager_number};
 use quoin_api::v1;
 use quoin_cluster::events::GatewayEvent;
+use quoin_cluster::planner::repair::Outlook;
 use quoin_cluster::{Cause, Node, Process};
 use quoin_types::GatewayId;
 use std::collections::BTreeMap;
@@ -33,6 +34,13 @@ impl View<'_> {
             && self.maintenance(node).is_none()
             && self.node_shut_out(node).is_none()
             && self.is_long(self.live.node_silence(node))
+    }
+
+    /// What happens to the copies of a node that is absent or does not work, if that is known. One of them may have got
+    /// its vote since the last plan was made.
+    pub(crate) fn repair_outlook(&self, node: &Node) -> Option<Outlook> {
+        let is_needed = self.state.needed_count_on(node.id) > 0;
+        self.duties.repair.outlook(node.id).filter(|outlook| *outlook != Outlook::Empty || !is_needed)
     }
 
     pub(super) fn is_long(&self, time: Duration) -> bool {

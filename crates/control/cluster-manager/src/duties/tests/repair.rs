@@ -5,7 +5,7 @@ use super::steps::Leader;
 use super::*;
 use crate::duties::Every;
 use quoin_api::v1;
-use quoin_cluster::commands::{AbortChange, BeginChange, RegisterNode, SetNodeMode, Shrink};
+use quoin_cluster::commands::{AbortChange, BeginChange, EnterJoint, RegisterNode, SetNodeMode, Shrink};
 use quoin_cluster::planner::repair::Outlook;
 use quoin_cluster::{Command, Mode, Node, SegmentAt, SegmentChange};
 use quoin_types::{Generation, ReplicaId, ReplicaRole};
@@ -162,4 +162,23 @@ fn an_outdated_copy_that_has_caught_up_cancels_its_replacement_unless_its_node_i
     };
     assert_eq!(with_disk_stuck_for(60 * SECOND), []);
     assert!(matches!(&with_disk_stuck_for(Duration::ZERO)[..], [Command::AbortChange(_)]));
+}
+
+#[test]
+fn a_node_is_needed_as_soon_as_a_copy_on_it_votes() {
+    let mut leader = Leader::of(3, None);
+    leader.attach("gw", 1, 100);
+    let outlook = |leader: &Leader| {
+        leader.duties.view(&leader.state, &leader.live).repair_outlook(&leader.state.nodes()[&NodeId(4)])
+    };
+    leader.lose(4);
+    leader.repair(111, &[4], &[]);
+    assert_eq!(outlook(&leader), Some(Outlook::Empty));
+    leader.bring_back(4);
+    leader.begin_move();
+    leader.settle();
+    let volume = leader.volume();
+    let segments = volume.segments_at().map(|(at, _)| at).collect();
+    leader.apply(&EnterJoint { volume: volume.id, epoch: volume.epoch, segments }.into());
+    assert_eq!(outlook(&leader), None);
 }
