@@ -19,7 +19,8 @@ pub(super) fn replicas(view: View<'_>) -> Replicas {
     ready.flat_map(|volume| of_volume(view, volume)).collect()
 }
 
-fn of_volume(View { state, live, .. }: View<'_>, volume: &Volume) -> Replicas {
+/// Those of one volume.
+pub(super) fn of_volume(View { state, live, .. }: View<'_>, volume: &Volume) -> Replicas {
     let Some(report) = live.current_report(volume) else { return Replicas::new() };
     let current = volume.segments_at().filter(|(at, segment)| {
         report.is_current(*at) && Tally::of(segment.voters(), |voter| report.in_sync(voter)).has_majority()

@@ -31,6 +31,7 @@ impl Duty for Repair {
         commands.extend(self.carry_out(view, &plan));
         self.outage_at = plan.outage.as_ref().map(|_| view.now()).or(self.outage_at);
         self.plan = Some(plan);
+        self.failed = failed::replicas(view);
         let is_away = |node: &&Node| !node.health.is_online() || view.fault_of(node).is_some();
         self.away = view.state.nodes().values().filter(is_away).map(|node| node.id).collect();
         self.drained =

@@ -3,10 +3,11 @@
 //! A detached volume needs a steward for a change, a snapshot, a fence, a rollback, a fill, a trim or damage, or if its
 //! last attachment ended uncleanly or a node doubts its copy (H2). A steward is relieved when all is done, or when it can
 //! do no more because the missing copies are on absent nodes. In that case nobody is appointed until something
-//! changes.
+//! changes. If it has left a failed copy, the next one comes after `replace_after`.
 
 use super::attachments::{detach, ending};
 use super::background::Background;
+use super::failed;
 use crate::findings::is_hopeless;
 use crate::live::{AttachmentReport, Presence};
 use crate::view::View;
@@ -28,8 +29,8 @@ const DOUBLINGS_MAX: u32 = 7;
 /// What is remembered about earlier stewards.
 #[derive(Debug, Default)]
 pub(super) struct Stewards {
-    /// Volumes whose steward could do no more.
-    impasses: BTreeMap<VolumeId, Impasse>,
+    /// Volumes whose steward could do no more, and when another one comes even if nothing has changed.
+    impasses: BTreeMap<VolumeId, (Impasse, Option<ClusterTime>)>,
     /// Volumes whose stewards were replaced because they were cut off: how often in a row, and when last.
     replaced: BTreeMap<VolumeId, (u32, ClusterTime)>,
     /// The volumes that have just been checked, and when. Their nodes' heartbeats may still ask for that.
@@ -148,13 +149,15 @@ impl Slots {
 }
 
 impl Stewards {
-    /// Forgets volumes that have had another attachment since.
+    /// Forgets volumes that have had another attachment since, or are due for one.
     pub(super) fn tidy(&mut self, View { state, live, .. }: View<'_>) {
         self.checked.retain(|_, at| live.now().since(*at) <= live.patience());
         self.background.tidy(state);
         self.replaced.retain(|id, _| state.volumes().get(id).and_then(steward_of).is_some());
-        self.impasses
-            .retain(|id, then| state.volumes().get(id).is_some_and(|volume| volume.epoch == then.epoch));
+        self.impasses.retain(|id, (then, retry_at)| {
+            state.volumes().get(id).is_some_and(|volume| volume.epoch == then.epoch)
+                && retry_at.is_none_or(|at| live.now() < at)
+        });
     }
 
     /// Appoints a volume's steward, replaces it, or relieves it.
@@ -211,7 +214,7 @@ impl Stewards {
             || (view.is_to_be_checked(volume) && !self.checked.contains_key(&volume.id))
             || has_lost_one_of_two(view, volume);
         let is_in_vain =
-            || self.impasses.get(&volume.id).is_some_and(|then| *then == Impasse::of(view, volume));
+            || self.impasses.get(&volume.id).is_some_and(|(then, _)| *then == Impasse::of(view, volume));
         (volume.is_awaited() || view.duties.damage.needs_gateway(volume.id) || (has_work && !is_in_vain()))
             && can_be_stewarded(view, volume)
     }
@@ -261,7 +264,10 @@ impl Stewards {
         };
         let can_fill =
             self.background.is_promising(view, volume) && view.live.knows_sources(&steward.gateway);
+        // Only this report says that they have failed, so the planner must see it.
+        let failed = failed::of_volume(view, volume);
         let has_work = volume.is_awaited()
+            || !view.duties.repair.has_planned_for(&failed)
             || view.duties.damage.needs_gateway(volume.id)
             || !volume.segments_at().all(is_done)
             || ((can_fill || can_be_compared(view, volume)) && slots.keeps_background(&steward.gateway));
@@ -279,7 +285,9 @@ impl Stewards {
             !volume.is_changing() && !volume.has_outdated() && volume.served_segments().iter().all(is_safe);
         self.checked.insert(volume.id, view.now());
         if !is_clean || has_lost_one {
-            self.impasses.insert(volume.id, Impasse::of(view, volume));
+            // There was no place for the new copy, or others came first.
+            let retry_at = (!failed.is_empty()).then(|| view.now().after(view.duties.replace_after));
+            self.impasses.insert(volume.id, (Impasse::of(view, volume), retry_at));
         }
         let unless_awaited = (!has_work || !is_hopeless(view.state, volume))
             && view.state.supports(Feature::ConditionalRelief);

@@ -1,6 +1,6 @@
 //! The last plan for repairs, drains and rebalancing, and the changes that were begun for it.
 
-use quoin_cluster::planner::repair::{Blocked, Outage, Outlook, Plan};
+use quoin_cluster::planner::repair::{Blocked, Outage, Outlook, Plan, Replicas};
 use quoin_cluster::{ClusterTime, Reason};
 use quoin_types::{Generation, NodeId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,8 @@ pub(crate) struct Repair {
     pub(crate) away: BTreeSet<NodeId>,
     /// Those that were being drained then.
     pub(crate) drained: BTreeSet<NodeId>,
+    /// The copies that had failed then.
+    pub(crate) failed: Replicas,
     /// When a plan last found an outage.
     pub(crate) outage_at: Option<ClusterTime>,
 }
@@ -62,6 +64,11 @@ impl Repair {
     /// Whether the last plan knew that a node is being drained.
     pub(crate) fn has_planned_drain(&self, node: NodeId) -> bool {
         self.drained.contains(&node)
+    }
+
+    /// Whether the last plan knew that these copies have failed.
+    pub(crate) fn has_planned_for(&self, failed: &Replicas) -> bool {
+        failed.iter().all(|(segment, copies)| self.failed.get(segment) == Some(copies))
     }
 
     /// The copies that cannot leave a node that is being drained.

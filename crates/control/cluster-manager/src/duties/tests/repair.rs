@@ -182,3 +182,36 @@ fn a_node_is_needed_as_soon_as_a_copy_on_it_votes() {
     leader.apply(&EnterJoint { volume: volume.id, epoch: volume.epoch, segments }.into());
     assert_eq!(outlook(&leader), None);
 }
+
+/// A leader whose detached volume has a steward, which has just reported a failed copy.
+fn with_steward_of_failed_copy() -> Leader {
+    let mut leader = Leader::of(3, None);
+    leader.attach("gw", 1, 100);
+    leader.detach("gw", false);
+    leader.hear("gw", 1, 101, None);
+    assert!(matches!(&leader.look(101)[..], [Command::AssignSteward(_)]));
+    leader.hear("gw", 1, 102, Some(with_failed(&leader, &[]).1));
+    leader
+}
+
+#[test]
+fn a_steward_stays_until_the_planner_has_seen_its_failed_copy() {
+    let mut leader = with_steward_of_failed_copy();
+    assert_eq!(leader.look(102), []);
+    let begun = leader.repair_after(103, &[], with_failed(&leader, &[]).1);
+    assert!(matches!(&begun[..], [Command::BeginChange(_)]), "{begun:?}");
+}
+
+#[test]
+fn another_steward_comes_for_a_failed_copy_that_could_not_be_replaced() {
+    let mut leader = with_steward_of_failed_copy();
+    // No node has reported any capacity.
+    let Leader { state, live, duties } = &mut leader;
+    state.nodes().values().for_each(|node| live.record_node_report(node, NodeReport::default()));
+    assert_eq!(duties.run(state, live, |all| &mut all.repair), []);
+    assert!(matches!(&leader.look(102)[..], [Command::Detach(_)]));
+    leader.hear("gw", 1, 111, None);
+    assert_eq!(leader.look(111), []);
+    leader.hear("gw", 1, 112, None);
+    assert!(matches!(&leader.look(112)[..], [Command::AssignSteward(_)]));
+}
