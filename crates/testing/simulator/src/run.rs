@@ -6,7 +6,7 @@ use crate::scenario::Scenario;
 use crate::setup::Setup;
 use crate::trace::Trace;
 use crate::world::World;
-use quoin_cluster::{Replica, ReplicaState, Segment, Volume};
+use quoin_cluster::{Reason, Replica, ReplicaState, Segment, Volume};
 use quoin_gateway::core::VolumeReport;
 use quoin_history::History;
 use quoin_replication::writer::VoterHealth;
@@ -423,6 +423,13 @@ pub(crate) fn at_rest(world: &mut World) -> bool {
     agree && world.managers.volumes().all(is_repaired) && world.nodes.iter().all(|node| node.is_quiet())
 }
 
+/// A volume that was made without a node gets its last copy only when that node no longer counts as one that keeps
+/// crashing. That can be long after the faults.
+fn only_repairs_are_left(world: &World) -> bool {
+    world.clients.iter().all(|client| (client.is_connected() || client.is_retired) && client.is_idle())
+        && world.managers.segments().any(|segment| segment.automatic_change() == Some(Reason::Repair))
+}
+
 /// Repeats requests until all are answered: an attachment that was requested before the healing may still disconnect
 /// the client.
 fn repeat_until_answered(
@@ -435,7 +442,8 @@ fn repeat_until_answered(
         world.workload.last_open = 0;
         let before = world.workload.requests;
         send(world);
-        until(world, LAST_ROUND_MAX, what, &is_over)?;
+        until(world, LAST_ROUND_MAX, what, |world| is_over(world) || only_repairs_are_left(world))?;
+        until(world, HEALING_MAX, "a late repair does not end", &is_over)?;
         if world.workload.requests > before && world.workload.last_open == 0 {
             return Ok(());
         }
