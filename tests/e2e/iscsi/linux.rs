@@ -112,18 +112,19 @@ impl Linux {
         })
     }
 
-    /// No write may fail or be lost, and Linux must not have to find out by a timeout what has happened.
+    /// No write may fail or be lost, and Linux must not have to find out by a timeout what has happened. The pause is
+    /// printed for the page of benchmarks.
     #[track_caller]
-    fn write_during(&mut self, event: impl FnOnce(&mut Roles)) {
+    fn write_during(&mut self, name: &str, event: impl FnOnce(&mut Roles)) {
         self.run("start_writes");
         event(&mut self.roles);
-        self.run("finish_writes");
+        println!("longest write during {name}: {} ms", self.run("finish_writes"));
         self.run("! dmesg | grep -e 'ping timeout' -e 'timing out command'");
     }
 
     fn restart_the_gateway(&mut self) {
-        for signal in [Signal::TERM, Signal::KILL] {
-            self.write_during(|roles| {
+        for (name, signal) in [("a restart", Signal::TERM), ("a kill", Signal::KILL)] {
+            self.write_during(name, |roles| {
                 roles.end("gateway-a", signal);
                 roles.start_again("gateway", "gateway-a");
             });
@@ -132,7 +133,7 @@ impl Linux {
 
     fn hand_over(&mut self) {
         let to = "gateway-b";
-        self.write_during(|roles| {
+        self.write_during("a hand-over", |roles| {
             roles.quoin(&["volume", "hand-over", "vol1", "--to", to]).ok();
         });
         assert_eq!(owner(&self.roles, "vol1"), to);
@@ -166,7 +167,7 @@ impl Linux {
 
     fn keep_the_reservation_when_the_gateway_dies(&mut self) {
         self.run("mount $first /mnt");
-        self.write_during(|roles| roles.kill_with_socket("gateway-b"));
+        self.write_during("a takeover", |roles| roles.kill_with_socket("gateway-b"));
         self.run("umount /mnt");
         assert_eq!(owner(&self.roles, "vol1"), "gateway-a");
         self.fails("write_sector $second b", CONFLICT);
@@ -229,7 +230,7 @@ impl Linux {
             if sessions == 2.0 { Ok(()) } else { Err(format!("{dies} has {sessions} sessions")) }
         });
         self.until("[ $(grep -l LOGGED_IN /sys/class/iscsi_session/*/state | wc -l) = 2 ]");
-        self.write_during(|roles| roles.kill_with_socket(dies));
+        self.write_during("a takeover with multipath", |roles| roles.kill_with_socket(dies));
         assert_eq!(owner(&self.roles, "vol1"), stays);
         self.run("umount /mnt && e2fsck -fn /dev/mapper/3$naa");
         self.run("mount /dev/mapper/3$naa /mnt && cmp /tmp/data /mnt/data && umount /mnt");

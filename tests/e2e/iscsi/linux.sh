@@ -1,14 +1,17 @@
 # Functions for the guest in linux.rs.
 
-# Appends numbered blocks to a file, each directly to the disk.
+now() { read -r up _ </proc/uptime; now=${up%.*}${up#*.}0; }
+
+# Appends numbered blocks to a file, each directly to the disk, and notes the longest time between two.
 writes() {
-    count=0
+    longest=0; count=0; now; last=$now
     while [ ! -e /tmp/enough ]; do
         printf '%4096d' $count >/tmp/block
         /usr/sbin/dd if=/tmp/block of=/mnt/blocks bs=4k seek=$count conv=notrunc oflag=direct status=none || return
-        count=$((count + 1)); echo >>/tmp/progress
+        now; [ $((now - last)) -le $longest ] || longest=$((now - last))
+        last=$now; count=$((count + 1)); echo >>/tmp/progress
     done
-    echo $count >/tmp/written
+    echo $count $longest >/tmp/written
 }
 
 more_writes() {
@@ -23,10 +26,10 @@ start_writes() {
     more_writes
 }
 
-# Reads all blocks back.
+# Reads all blocks back, and prints the longest pause in milliseconds.
 finish_writes() {
-    more_writes && touch /tmp/enough && wait $writer && read -r count </tmp/written &&
-        printf '%4096d' $(seq 0 $((count - 1))) | cmp - /mnt/blocks
+    more_writes && touch /tmp/enough && wait $writer && read -r count longest </tmp/written &&
+        printf '%4096d' $(seq 0 $((count - 1))) | cmp - /mnt/blocks && echo $longest
 }
 
 # Takes a disk's unit attentions, which would fail the next command of sg3_utils.
