@@ -207,6 +207,21 @@ impl Allocator {
         self.slots.mark_used(slot)
     }
 
+    /// For recovery: allocates blocks again for the slots that replayed records name. A loss of power may have undone
+    /// that, and replay only fills the blocks that were written. A later write to the others would then need space.
+    pub(crate) fn back_replayed(&self, slots: &[Slot]) -> Result<(), Error> {
+        let mut slots = slots.to_vec();
+        slots.sort_unstable();
+        slots.dedup();
+        for run in slots.chunk_by(|slot, next| slot.0 + 1 == next.0) {
+            let run = SlotRun { first: run[0], count: run.len() as u64 };
+            if allocate_some(&*self.data, run)?.lacks_space {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Frees slots at once. No map, read or record that may be replayed must name them.
     pub(crate) fn put_back(&mut self, slots: impl IntoIterator<Item = Slot>) {
         slots.into_iter().for_each(|slot| self.slots.release(slot));

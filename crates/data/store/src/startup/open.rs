@@ -284,6 +284,7 @@ impl Engine {
             Journal::new(ring, &self.device, self.salt, self.starts.count(), end.lsn, end.position);
         self.durability = Durability::new(end.lsn);
         self.unapplied = ApplyQueue::new(end);
+        self.space.back_replayed(&replayed_slots)?;
         // E2: free slots that replayed records name keep their content until the checkpoint is durable, because after
         // another crash these records are replayed again.
         replayed_slots.retain(|slot| self.space.claim(*slot));

@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use bytes::Bytes;
-use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation, OsDir};
+use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation, OsDir};
 use quoin_store::{Engine, Error, Lsn, Opened, Space};
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::{BootId, ExtentIndex, ReplicaId, Seq, SnapshotId, StartMark};
@@ -182,6 +182,24 @@ fn a_replay_does_not_give_up_the_blocks_of_maps() {
     assert_eq!(read(&mut engine, ONE, 0, 2), [1, 0]);
 }
 
+/// Otherwise a write to the rest of the extent would make a checkpoint fail, once others have filled the filesystem.
+#[test]
+fn a_replay_restores_the_blocks_that_a_slot_has_lost_with_the_power() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = Arc::new(OsDir::open(temporary.path()).unwrap());
+    format(&*dir, 32);
+    let (mut engine, _) = try_open(dir.clone(), 1).unwrap();
+    engine.create_replica(ONE, 64 * EXTENT, Bytes::new()).unwrap();
+    write(&mut engine, ONE, 1, 0, &[1]).unwrap();
+    sync(&mut engine);
+    drop(engine);
+    let data = dir.open("data", OpenMode::Existing).unwrap();
+    data.punch(0, 32 * EXTENT).unwrap();
+    let (mut engine, _) = try_open(dir, 2).unwrap();
+    assert_eq!(read(&mut engine, ONE, 0, 2), [1, 0]);
+    assert_eq!(data.next_data(EXTENT / 2).unwrap(), Some(EXTENT / 2));
+}
+
 /// At its start, an engine knows only the first free slots that have blocks. If there are none, it must look further.
 #[test]
 fn a_start_on_a_full_filesystem_finds_the_blocks_that_it_needs() {
@@ -283,7 +301,7 @@ fn a_disk_changes_its_capacity_at_a_start() {
     let (_, mut engine) = restart(&dir);
     assert_eq!(engine.space().capacity_bytes, 10 * EXTENT);
     assert_eq!(read(&mut engine, ONE, 4 * 16, 1), [5]);
-    assert!(dir.open("data", quoin_disk::OpenMode::Existing).unwrap().len().unwrap() <= 10 * EXTENT);
+    assert!(dir.open("data", OpenMode::Existing).unwrap().len().unwrap() <= 10 * EXTENT);
 }
 
 /// A loss of power at any moment of a start that changes the size.
