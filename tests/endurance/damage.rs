@@ -4,15 +4,14 @@ use crate::Outcome;
 use crate::faults::Injector;
 use crate::rack::NODES;
 use crate::site::{copies, export, find, list, text};
-use crate::timeline::{PATIENCE, Setback, require};
+use crate::timeline::{Setback, require};
+use quoin_e2e::Cluster;
+use quoin_e2e::failing_disk::Image;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Cluster, run};
 use quoin_load::{BLOCK, Kind, Request};
 use quoin_load_shell::Disk;
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
-use std::process::Command;
 
 /// How many blocks rot, and within how many at the beginning of the data file, which is used first.
 const ROTTEN_BLOCKS: u32 = 200;
@@ -76,14 +75,12 @@ impl Injector<'_> {
         let node = self.random.pick(&NODES);
         let (disk, image) = (self.rack.disks[node].path().join("data"), self.rack.roles.beside("image"));
         self.rack.roles.signal(node, Signal::STOP);
-        copy(&disk, &image);
+        let image = Image::take(disk, image);
         self.rack.roles.signal(node, Signal::CONT);
         self.hold(&format!("{node} goes on after an image was made"));
         self.await_all_copies()?;
         self.rack.roles.end(node, Signal::KILL);
-        fs::remove_dir_all(&disk).expect("the node's files");
-        copy(&image, &disk);
-        fs::remove_dir_all(&image).expect("the image");
+        image.restore();
         self.rack.disks[node].remount();
         self.rack.start_again(node);
         self.hold(&format!("{node} is reverted"));
@@ -132,8 +129,4 @@ impl Injector<'_> {
         }
         site.delete(&name, "")
     }
-}
-
-fn copy(from: &Path, to: &Path) {
-    run(Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]), PATIENCE).ok();
 }

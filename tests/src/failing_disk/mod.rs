@@ -1,7 +1,10 @@
 //! A real filesystem on a device whose blocks can fail, and which can lose power: a loop device on a FUSE file. It needs
 //! root.
 
+mod blocks;
 mod cache;
+
+pub use blocks::Image;
 
 use crate::dev::PATIENCE;
 use crate::fuse::{FuseFile, loop_device};
@@ -117,14 +120,9 @@ impl FailingDisk {
 
     /// Adds a fault where the device has this block of a file.
     pub fn add(&self, fault: Fault, file: &Path, block: u64) {
-        let listed = run(program("filefrag", &["-e", "-b4096"]).arg(file), PATIENCE).ok().stdout;
-        let on_device = listed.lines().find_map(|line| {
-            let words = line.split([' ', '.', ':']).filter(|word| !word.is_empty());
-            let numbers: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
-            let [_, first, last, place, ..] = numbers[..] else { return None };
-            (first..=last).contains(&block).then(|| place + block - first)
-        });
-        let on_device = on_device.unwrap_or_else(|| panic!("block {block} is not in {listed}"));
+        let extent = blocks::extents(file).into_iter().find(|extent| extent.blocks.contains(&block));
+        let extent = extent.unwrap_or_else(|| panic!("{} has no block {block}", file.display()));
+        let on_device = extent.first_on_device + block - extent.blocks.start;
         fs::write(fault.file(self.dir.path(), on_device), "").expect("a file");
     }
 
