@@ -7,6 +7,7 @@ use crate::state::State;
 use crate::volume::{Snapshot, Volume};
 use quoin_api::v1;
 use quoin_types::SnapshotId;
+use std::collections::BTreeSet;
 
 /// The snapshots that a volume needs.
 pub(super) fn needs(described: &v1::Volume) -> impl Iterator<Item = SnapshotId> {
@@ -43,11 +44,36 @@ pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
     volume.dismissed_notices.clone_from(&described.dismissed_notices);
 }
 
-/// The source of a snapshot that is newer than the description: any rollback had been filled by then (rule F5), and so
-/// had a clone with a new data key (rule K3) and a restore (rule F8).
+/// Drops the snapshots that are newer than the description, and may have been taken while a rollback or restore was being
+/// filled. On the disks, the incomplete mark of another rollback (rules F5, F8) looks like a snapshot that followed the
+/// fill. Only a volume that needs it proves that it is one.
+pub(super) fn drop_possible_mixtures(
+    volume: &mut Volume,
+    described: &v1::Volume,
+    needed: &BTreeSet<SnapshotId>,
+) {
+    let mut may_be_filling =
+        described.source.is_some_and(|source| source.mark != 0 || is_backup(described, &source));
+    volume.snapshots.retain(|Snapshot { id, .. }| {
+        let is_known = described.snapshots.iter().any(|known| known.id == id.0);
+        let stays = !may_be_filling || is_known || needed.contains(id);
+        // The first snapshot after a rollback has begun is its mark.
+        may_be_filling |= described.rollback.as_ref().is_some_and(|rollback| id.0 > rollback.id);
+        stays
+    });
+}
+
+fn is_backup(described: &v1::Volume, source: &v1::Source) -> bool {
+    described.restores.iter().any(|one| one.id == source.snapshot)
+}
+
+/// The source of a whole snapshot that is newer than the description: any rollback had been filled by then (rule F5), and
+/// so had a clone with a new data key (rule K3) and a restore (rule F8).
 pub(super) fn later_source(described: &v1::Volume) -> Option<Source> {
-    let is_backup = |source: &v1::Source| described.restores.iter().any(|one| one.id == source.snapshot);
-    let source = match described.source.filter(|source| described.rekeying.is_none() && !is_backup(source))? {
+    let source = match described
+        .source
+        .filter(|source| described.rekeying.is_none() && !is_backup(described, source))?
+    {
         clone if clone.mark == 0 => clone,
         rollback => described.snapshots.iter().find(|snapshot| snapshot.id == rollback.snapshot)?.source?,
     };

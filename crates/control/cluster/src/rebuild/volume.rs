@@ -115,6 +115,7 @@ impl<'a> Remains<'a> {
                 .collect();
             volume.snapshots = snapshots(&volume, described, &members, needed);
             if let Some(described) = described {
+                lineage::drop_possible_mixtures(&mut volume, described, needed);
                 lineage::restore(&mut volume, described);
             } else if let Some(node) = volume.segments.iter().find_map(|one| Some(one.voters().next()?.node))
             {

@@ -491,6 +491,38 @@ fn a_rollback_that_had_begun_still_keeps_clients_out() {
     assert!(state.volume_named("db").unwrap().check_open_to_clients().is_err());
 }
 
+/// The snapshots that a rebuild offers, if the disks have 4, 6 and 8, and the catalog knows only 4.
+fn offered(describe: fn(&mut Vec<v1::Volume>)) -> Vec<u64> {
+    let mut disks = with_clone();
+    disks.iter_mut().for_each(|disk| disk.replicas[0].snapshots = vec![4, 6, 8]);
+    let volumes = &mut newest(&mut disks[0]).volumes;
+    (volumes[0].name, volumes[0].retained, volumes[0].snapshots[0].hidden) = ("db".to_owned(), false, false);
+    describe(volumes);
+    let state = recovered(&disks, 1);
+    let snapshots = state.volume_named("db").unwrap().snapshots.iter();
+    snapshots.filter(|one| !one.hidden && state.is_complete(one)).map(|one| one.id.0).collect()
+}
+
+#[test]
+fn a_snapshot_that_may_be_the_mark_of_an_interrupting_rollback_is_not_offered() {
+    fn fill(volumes: &mut [v1::Volume]) {
+        let mark = v1::Snapshot { id: 6, name: "mark".to_owned(), size_bytes: SEGMENT, ..Default::default() };
+        volumes[0].snapshots.push(mark);
+        volumes[0].source = volumes[1].source.map(|source| v1::Source { mark: 6, fill: true, ..source });
+    }
+    assert_eq!(offered(|_| {}), [4, 6, 8]);
+    assert_eq!(offered(|volumes| fill(volumes)), [4, 6]);
+    let begun = |volumes: &mut Vec<v1::Volume>| {
+        volumes[0].rollback = Some(v1::Rollback { id: 5, to: 4, mark_name: "mark".to_owned() });
+    };
+    assert_eq!(offered(begun), [4, 6], "the first mark may be all that is left of the volume before");
+    let cloned = |volumes: &mut Vec<v1::Volume>| {
+        fill(volumes);
+        volumes[1].source.as_mut().unwrap().snapshot = 8;
+    };
+    assert_eq!(offered(cloned), [4, 6, 8], "nobody can clone such a mark");
+}
+
 #[test]
 fn standbys_and_demoted_volumes_still_keep_clients_out() {
     let rebuilt = |standby: Option<v1::Standby>, demotion: Option<v1::Demotion>| {
@@ -548,7 +580,7 @@ fn a_clone_with_a_new_key_keeps_its_sources_key_unless_a_snapshot_shows_that_it_
 }
 
 #[test]
-fn a_restore_comes_back_with_its_pin_and_no_snapshot_inherits_from_it() {
+fn a_restore_comes_back_with_its_pin_and_without_the_mark_that_interrupted_it() {
     let backup = v1::BackupRef { repository_id: vec![1; 16], cluster_id: vec![2; 16], ..Default::default() };
     let restore = |id: u64| v1::Restore {
         id,
@@ -569,7 +601,17 @@ fn a_restore_comes_back_with_its_pin_and_no_snapshot_inherits_from_it() {
     let db = state.volume_named("db").unwrap();
     assert_eq!((db.restoring().unwrap().id.0, db.rollback.as_ref().unwrap().to.0), (70, 80));
     assert!(state.needs_pin([70; 12]) && state.needs_pin([80; 12]) && state.has_sources());
-    assert_eq!(db.snapshots[0].source, None);
+    assert_eq!(db.snapshots, [], "it would read as zeros where the backup was not copied yet");
+
+    let mut clone = v1::Volume { id: 2, name: "test".to_owned(), ..newest(&mut disks[0]).volumes[0].clone() };
+    (clone.rollback, clone.restores) = (None, Vec::new());
+    clone.source = Some(v1::Source { volume: 1, snapshot: 90, size_bytes: SEGMENT, ..Default::default() });
+    newest(&mut disks[0]).volumes.push(clone);
+    let copy = FoundReplica { id: 2, volume: 2, snapshots: Vec::new(), ..disks[0].replicas[0].clone() };
+    disks[0].replicas.push(copy);
+    let state = rebuild(&disks, 0).unwrap().state;
+    let cloned = &state.volume_named("db").unwrap().snapshots[0];
+    assert_eq!(cloned.source, None, "a clone proves that the restore had ended");
 }
 
 #[test]
