@@ -5,16 +5,11 @@ use crate::history::point_of;
 use quoin_wire::Point;
 
 impl Segment {
-    /// The last write that is durable on a majority. Before the epoch has started, it is the last write of the only voter
-    /// that has answered, which matters only if that one goes on alone (rule C3).
+    /// The last write that is durable on a majority. It is unknown until the epoch has started: a voter that has answered
+    /// may still have to give up its last writes, even while the managers are letting it go on alone (rule C3).
     pub fn reached(&self) -> Option<Point> {
-        if let (Phase::Running, Some(base)) = (&self.phase, &self.base) {
-            return point_of(&base.history, self.durable);
-        }
-        let mut reports =
-            self.voters.iter().filter(|voter| voter.role().votes()).filter_map(|voter| voter.report());
-        let only = reports.next().filter(|_| reports.next().is_none())?;
-        point_of(&only.history, only.last)
+        let base = self.base.as_ref().filter(|_| self.phase == Phase::Running)?;
+        point_of(&base.history, self.durable)
     }
 
     /// Whether the attach waits because every voter that has answered lacks writes that were durable.

@@ -159,3 +159,21 @@ fn n3_snapshots_wait_briefly_for_a_copy_whose_joins_they_keep_aborting() {
     tell(segment, links, ResyncState::Failed(Refusal::NoSpace), 9_999, 10_000);
     assert!(!segment.delays_snapshot(Duration::ZERO), "waiting would not help it");
 }
+
+/// The managers would record it when they let that voter go on alone. If the other one answers meanwhile, the attach may
+/// discard the write, and the segment would then seem to have been set back.
+#[test]
+fn a_write_that_only_one_voter_has_reported_is_not_called_durable() {
+    let links = &mut Sent::default();
+    let voters = (0..2).map(|number| support::member(number, ReplicaRole::Voter)).collect();
+    let mut segment = Segment::new(support::config(3, voters, 0), at(0));
+    (0..2).for_each(|node| segment.session_up(NodeId(node), at(0), links));
+    opened(&mut segment, links, 3, 0, report(&[(1, 1)], 6));
+    assert!(segment.status()[0].whole);
+    let reached = segment.reached();
+
+    opened(&mut segment, links, 3, 1, report(&[(1, 1), (2, 6)], 5));
+    let order = links.resyncs()[0];
+    assert_eq!((order.replica, order.common.seq), (ReplicaId(0), Seq(5)), "write 6 is discarded");
+    assert_eq!(reached, None);
+}
