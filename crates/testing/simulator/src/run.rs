@@ -10,8 +10,8 @@ use quoin_cluster::{Reason, Replica, ReplicaState, Segment, Volume};
 use quoin_gateway::core::VolumeReport;
 use quoin_history::History;
 use quoin_replication::writer::VoterHealth;
-use quoin_types::VolumeId;
 use quoin_types::mark::{self, Marks};
+use quoin_types::{EXTENT_BYTES, VolumeId};
 use std::collections::BTreeMap;
 
 /// How long a cluster without faults may take to create its volumes, and then to answer a request.
@@ -451,8 +451,17 @@ fn repeat_until_answered(
     Err(what.into())
 }
 
+/// How long a volume's limits hold back the last of the reads of all its extents.
+fn held_back(volume: &Volume) -> Nanos {
+    let limits = volume.settings.limits;
+    let time = |amount: u64, rate: u64| (amount * SECOND).checked_div(rate).unwrap_or(0);
+    time(volume.size_bytes.div_ceil(EXTENT_BYTES), limits.iops.into())
+        .max(time(volume.size_bytes, limits.bytes_per_second))
+}
+
 /// Reads everything, compares the replicas, and frees all space.
 fn last_round(world: &mut World) -> Result<(), String> {
+    world.setup.client_timeout += world.managers.volumes().map(held_back).max().unwrap_or(0);
     repeat_until_answered(world, "the last reads are not answered", World::read_everything, is_quiet)?;
     // No steward repairs a retained volume's copy while its node counts as one that keeps crashing.
     let patience = if world.setup.has_sources { HEALING_MAX } else { LAST_ROUND_MAX };

@@ -12,7 +12,7 @@ use quoin_cluster::{Snapshot, SnapshotState, Volume};
 use quoin_history::{History, Operation, What};
 use quoin_replication::replica::ReplicaMeta;
 use quoin_store::{Engine, View};
-use quoin_types::{EXTENT_BYTES, Seq, SnapshotId, VolumeId};
+use quoin_types::{EXTENT_BYTES, Seq, SnapshotId, VolumeId, mark};
 use std::collections::BTreeMap;
 
 type Key = (VolumeId, SnapshotId);
@@ -222,6 +222,11 @@ pub(super) fn check(world: &mut World, engines: &mut [Option<Engine>]) -> Result
         }
     }
     for (id, volume) in &mut world.observer.volumes {
+        // A snapshot may have had a lost block for as long as it existed.
+        if world.observer.harm.is_any() && !volume.eras.are_known(contents) {
+            mark!("source.never_readable");
+            continue;
+        }
         let checked = volume.check_eras(*id, &world.observer.contents);
         checked.map_err(|problem| format!("volume {id}: {problem}"))?;
     }

@@ -128,6 +128,7 @@ pub(crate) struct Client {
     pub(super) role: Role,
     /// How many answers it has got.
     pub(crate) answers: u64,
+    answered_at: Nanos,
     conn: Option<ConnId>,
     gateway: usize,
     protocol: Protocol,
@@ -155,6 +156,7 @@ impl Client {
             habit: None,
             role: Role::Works,
             answers: 0,
+            answered_at: 0,
             conn: None,
             gateway: 0,
             protocol,
@@ -399,10 +401,12 @@ impl World {
             return self.fail(format!("client {index} received an answer without a request"));
         };
         self.clients[index].answers += 1;
+        let paused = pending.start.saturating_sub(self.clients[index].answered_at);
+        self.clients[index].answered_at = self.now;
         if self.must_be_quick(index, pending.start) && self.setup.culprit.is_none() {
             let waited = self.now - pending.start;
             let in_time = never_stalled::answered(&self.setup, waited)
-                .and_then(|()| volumes_share_fairly::answered(self.clients[index].habit, waited));
+                .and_then(|()| volumes_share_fairly::answered(self.clients[index].habit, paused, waited));
             self.fail_if(
                 in_time.map_err(|problem| format!("client {index}: {problem}: {:?}", pending.command)),
             );
