@@ -19,6 +19,11 @@ const AFTERMATH_MAX: Nanos = 5 * BEAT;
 /// Longer than any run.
 pub(super) const FOR_EVER: Nanos = 86_400 * SECOND;
 
+/// Whether a volume has enough copies to work without one of them.
+fn has_spare(volume: &Volume) -> bool {
+    volume.settings.replicas > 2 || (volume.settings.replicas == 2 && volume.may_shrink())
+}
+
 impl World {
     /// What `quoin status` shows.
     pub(super) fn status(&mut self) -> Result<v1::ClusterStatus, String> {
@@ -77,18 +82,21 @@ impl World {
     pub(super) fn test_promise(&mut self) -> Result<bool, String> {
         let node = self.fault_random.index(self.nodes.len());
         if self.nodes[node].node.is_some() && self.fault_random.one_in(2) {
-            let is_granted = self.announce_maintenance(node, 600_000)?;
-            if is_granted {
+            let granted = self.announce_maintenance(node, 600_000)?;
+            if let Some(nodes) = &granted {
                 mark!("promises.maintenance_is_tested");
-                // It says nothing about volumes that have no copy there.
+                // It says nothing about volumes that have no copy there, or that are waiting for that machine already.
                 let id = self.nodes[node].id();
-                let is_there = |volume: &Volume| volume.replicas().any(|(.., copy)| copy.node == id);
-                self.do_without(self.nodes[node].machine, is_there)
+                let is_down = nodes.iter().all(|node| node.health() == v1::NodeHealth::Unreachable);
+                let is_promised = |volume: &Volume| {
+                    volume.replicas().any(|(.., copy)| copy.node == id) && (!is_down || has_spare(volume))
+                };
+                self.do_without(self.nodes[node].machine, is_promised)
                     .map_err(|why| format!("maintenance was granted, but {why}"))?;
             }
             // It may also have been granted without an answer.
             self.announce_maintenance(node, 0)?;
-            return Ok(is_granted);
+            return Ok(granted.is_some());
         }
         let status = self.status()?;
         let verdict = status.verdict.unwrap_or_default();
@@ -102,21 +110,22 @@ impl World {
             1 => self.managers.members[self.managers.leader()].machine,
             _ => self.nodes[node].machine,
         };
-        let has_spare = |volume: &Volume| {
-            volume.settings.replicas > 2 || (volume.settings.replicas == 2 && volume.may_shrink())
-        };
         self.do_without(machine, |volume| is_all || (has_spare(volume) && volume.source.is_none()))
             .map_err(|why| format!("the status said {:?}, but {why}", verdict.text))?;
         Ok(true)
     }
 
-    fn announce_maintenance(&mut self, node: usize, for_ms: u64) -> Result<bool, String> {
+    /// Returns the nodes of the machine, if the request is granted.
+    fn announce_maintenance(&mut self, node: usize, for_ms: u64) -> Result<Option<Vec<v1::Node>>, String> {
         let request = v1::AnnounceMaintenanceRequest {
             name: self.nodes[node].name.clone(),
             for_ms,
             ..Default::default()
         };
-        Ok(matches!(self.inquire(Request::AnnounceMaintenance(request))?, Some(Answer::Reply(_))))
+        Ok(match self.inquire(Request::AnnounceMaintenance(request))? {
+            Some(Answer::Reply(Reply::AnnounceMaintenance(reply))) => Some(reply.nodes),
+            _ => None,
+        })
     }
 
     /// Cuts a machine's power, and reads the volumes that were promised to work at any other gateway.
