@@ -45,6 +45,11 @@ async fn without_changes(managers: &Managers) -> v1::Volume {
     .await
 }
 
+async fn without_steward(managers: &Managers) -> v1::Volume {
+    let detached = async || get(managers, "vol1").await.ok().filter(|volume| volume.attachment.is_none());
+    eventually("the steward has left", detached).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_of_an_attached_volume_are_moved_and_added_and_removed() {
     let cluster = TestCluster::start(3);
@@ -133,15 +138,12 @@ async fn a_detached_volume_gets_a_steward_until_the_work_is_done() {
     move_replica(&managers, &from.to_string(), "").await.unwrap();
     let moved = without_changes(&managers).await;
     assert!(!placement(&moved)[0].contains(&from) && moved.epoch >= 1);
-    let detached = async || get(&managers, "vol1").await.ok().filter(|volume| volume.attachment.is_none());
-    eventually("the steward has left", detached).await;
+    without_steward(&managers).await;
 
     let taken = snapshot(&managers, "monday").await.unwrap();
     assert_eq!((taken.state(), taken.size_bytes), (v1::SnapshotState::Ready, 1 << 20));
     assert_eq!(snapshot(&managers, "monday").await.unwrap_err().code(), Code::AlreadyExists);
-    eventually("the steward has left", detached).await;
-    let shown = get(&managers, "vol1").await.unwrap();
-    assert_eq!(shown.snapshots, [taken]);
+    assert_eq!(without_steward(&managers).await.snapshots, [taken]);
     let delete = v1::DeleteSnapshotRequest { volume: "vol1".to_owned(), name: "monday".to_owned() };
     managers.cluster(async |mut client| client.delete_snapshot(delete.clone()).await).await.unwrap();
     assert!(get(&managers, "vol1").await.unwrap().snapshots.is_empty());
@@ -322,7 +324,9 @@ async fn copies_that_share_a_machine_are_reported_and_moved_apart() {
     // The managers may have begun with one of the two copies.
     without_changes(&managers).await;
     spread().await.unwrap();
-    let volume = without_changes(&managers).await;
+    without_changes(&managers).await;
+    // The steward's leaving changes the volume's revision once more.
+    let volume = without_steward(&managers).await;
     let on_first = placement(&volume)[0].iter().filter(|node| **node <= 3).count();
     assert_eq!((on_first, placement(&volume)[0].len()), (1, 3), "{volume:?}");
     assert_eq!(spread().await.unwrap().revision, volume.revision, "nothing is left to do");
