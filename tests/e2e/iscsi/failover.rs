@@ -3,8 +3,10 @@
 use super::*;
 use quoin_e2e::iscsi::raw::{Connection, Pdu};
 use quoin_e2e::load::Plan;
+use quoin_e2e::network::{Link, Way};
 use quoin_e2e::processes::Signal;
 use quoin_e2e::{Dev, Load, Qemu, until};
+use std::time::Duration;
 
 const PLAN: Plan = Plan { clients: 4, blocks: 1024, reads_of_ten: 3, flush_every: 100, ..Plan::PLAIN };
 /// So many requests show that the load runs.
@@ -81,6 +83,31 @@ fn qemu_follows_its_volume_to_another_gateway_and_back_when_that_dies() {
     watched.check();
 }
 
+/// Creates a volume, which the gateway with this portal has attached, but without clients.
+fn create_idle(roles: &Roles, portal: SocketAddr, name: &str) -> Disk {
+    let disk = create(roles, portal, name, "64MiB");
+    qemu_io(&disk.options(INITIATOR), &["read 0 4k"]).ok();
+    until("the volume to be reported as idle", PATIENCE, || {
+        let attachment = &show(roles, name)["attachment"];
+        let is_idle = attachment["available"] == true && attachment["clients"] == 0;
+        is_idle.then_some(()).ok_or_else(|| attachment.to_string())
+    });
+    disk
+}
+
+fn send_logins(paths: &mut [Connection; 2], disk: &Disk) {
+    for path in paths {
+        path.send(&Pdu::login(&format!("InitiatorName={INITIATOR} TargetName={}", disk.target)));
+    }
+}
+
+#[track_caller]
+fn assert_one_is_served(paths: &mut [Connection; 2], volume: &str) {
+    let mut answers = paths.each_mut().map(|path| path.receive().expect("an answer").login_status());
+    answers.sort_unstable();
+    assert_eq!(answers, [[0, 0], MOVED_TEMPORARILY], "volume {volume}");
+}
+
 /// A host with multipath does this when it boots. Linux never uses a path whose session breaks during its first scan.
 #[test]
 fn of_simultaneous_logins_to_an_idle_volume_one_is_served_and_the_other_sent_there() {
@@ -88,32 +115,48 @@ fn of_simultaneous_logins_to_an_idle_volume_one_is_served_and_the_other_sent_the
     let [a, b] = ["gateway-a", "gateway-b"].map(|name| gateway(&mut roles, name, ""));
     for round in 0..6 {
         let name = format!("v{round}");
-        let disk = create(&roles, a, &name, "64MiB");
-        qemu_io(&disk.options(INITIATOR), &["read 0 4k"]).ok();
-        until("the volume to be reported as idle", PATIENCE, || {
-            let attachment = &show(&roles, &name)["attachment"];
-            let is_idle = attachment["available"] == true && attachment["clients"] == 0;
-            is_idle.then_some(()).ok_or_else(|| attachment.to_string())
-        });
+        let disk = create_idle(&roles, a, &name);
         let mut paths = [a, b].map(Connection::open);
         // The worst case: the gateway reads its login just before the news that it has lost the volume.
         let is_late = round % 2 == 1;
         if is_late {
             roles.signal("gateway-a", Signal::STOP);
         }
-        for path in &mut paths {
-            path.send(&Pdu::login(&format!("InitiatorName={INITIATOR} TargetName={}", disk.target)));
-        }
+        send_logins(&mut paths, &disk);
         if is_late {
             until("the other gateway to get the volume", PATIENCE, || {
                 (owner(&roles, &name) == "gateway-b").then_some(()).ok_or_else(String::new)
             });
             roles.signal("gateway-a", Signal::CONT);
         }
-        let mut answers = paths.each_mut().map(|path| path.receive().expect("an answer").login_status());
-        answers.sort_unstable();
-        assert_eq!(answers, [[0, 0], MOVED_TEMPORARILY], "round {round}");
+        assert_one_is_served(&mut paths, &name);
     }
+}
+
+/// There are many volumes, so that the gateways put some on another thread than the one that sends their heartbeats.
+#[test]
+fn of_simultaneous_logins_to_a_detached_volume_one_is_served_and_the_other_sent_there() {
+    let mut roles = cluster(ALLOW_ALL);
+    let portals = ["gateway-a", "gateway-b"].map(|name| gateway(&mut roles, name, ""));
+    for round in 0..12 {
+        let name = format!("v{round}");
+        let disk = create(&roles, portals[0], &name, "64MiB");
+        let mut paths = portals.map(Connection::open);
+        send_logins(&mut paths, &disk);
+        assert_one_is_served(&mut paths, &name);
+    }
+}
+
+#[test]
+fn a_login_waits_for_slow_managers_to_say_that_an_idle_volume_has_left() {
+    let mut roles = Roles::setup().on_network().start();
+    set_rules(&roles, ALLOW_ALL);
+    let [a, b] = ["gateway-a", "gateway-b"].map(|name| gateway(&mut roles, name, ""));
+    let disk = create_idle(&roles, a, "v");
+    let slow_answers = Link { there: Way::Pass, back: Way::Delay(Duration::from_millis(900)) };
+    roles.network().set("gateway-a", "manager-1", slow_answers);
+    let _session = Connection::session(&disk.at(b), INITIATOR);
+    assert_redirected(&disk, b);
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub struct Attached {
     pub read_only: bool,
     /// Its persistent reservations at the start of the attachment, with their revision.
     pub(crate) reservations: (u64, Reservations),
+    /// Until when the iSCSI login for which it was attached is expected (rule A5).
+    pub(super) login_expected_until: Option<Moment>,
 }
 
 /// The client for which a volume is attached.
@@ -161,7 +163,8 @@ impl Control {
             tracing::info!(volume = name, %id, %epoch, %unbroken_since, former_lease_voided = void.is_some(), "attaching");
         }
         let read_only = is_read_only(volume, &self.profile.name);
-        self.attached.insert(id, Attached { name, id, epoch, read_only, reservations });
+        self.attached
+            .insert(id, Attached { name, id, epoch, read_only, reservations, login_expected_until: None });
         for node in &reply.nodes {
             core.on_address(NodeId(node.node), &node.data_address);
         }

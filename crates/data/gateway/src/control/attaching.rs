@@ -93,6 +93,10 @@ impl Attaching {
         if let (Some(volume), Some(client)) = (&reply.volume, self.arriving) {
             connections.expect(VolumeId(volume.id), client);
         }
-        control.on_attach_reply(core, reply, &self.ciphers, now)
+        let redirect = control.on_attach_reply(core, reply, &self.ciphers, now)?;
+        if let (None, AttachFor::Login { volume, .. }) = (&redirect, self.client) {
+            control.expect_login(volume, now);
+        }
+        Ok(redirect)
     }
 }

@@ -1,9 +1,10 @@
 //! Who uses a volume. The managers give a volume without clients to any gateway that asks for it, and name its clients
 //! in `quoin volume show`.
 
-use crate::iscsi::{Link, Target};
+use super::Control;
+use crate::iscsi::{ARRIVAL, Link, Target};
 use quoin_api::v1;
-use quoin_types::{IscsiUsage, Moment};
+use quoin_types::{IscsiUsage, Moment, VolumeId};
 use std::collections::BTreeMap;
 
 /// The most clients that a report names for one volume.
@@ -49,5 +50,23 @@ impl Clients {
             client_list: self.named,
             ..report
         }
+    }
+}
+
+impl Control {
+    /// A5: the volume has just been attached for a login, which reaches its target only in a later step.
+    pub(super) fn expect_login(&mut self, volume: VolumeId, now: Moment) {
+        if let Some(attached) = self.attached.get_mut(&volume) {
+            attached.login_expected_until = Some(now + ARRIVAL);
+        }
+    }
+
+    /// Counts that login, unless the target has heard of one.
+    pub(super) fn with_expected_login(&self, volume: VolumeId, mut clients: Clients, now: Moment) -> Clients {
+        let until = self.attached(volume).and_then(|attached| attached.login_expected_until);
+        if until.is_some_and(|until| now < until) && clients.iscsi.logins == 0 {
+            clients.iscsi.clients = clients.iscsi.clients.max(1);
+        }
+        clients
     }
 }

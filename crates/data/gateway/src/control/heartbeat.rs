@@ -162,10 +162,11 @@ impl Control {
         clients_of: &dyn Fn(VolumeId) -> Clients,
         now: Moment,
     ) -> bool {
+        let clients = |volume| self.with_expected_login(volume, clients_of(volume), now);
+        let outlines = reports.iter().map(|one| Outline::new(one, clients(one.volume), core)).collect();
         let state = &mut self.heartbeats;
         state.is_urgent = false;
         state.next_check = (now + CHECK_EVERY).min(now.next_multiple(self.profile.heartbeat_interval));
-        let outlines = reports.iter().map(|one| Outline::new(one, clients_of(one.volume), core)).collect();
         std::mem::replace(&mut state.sent, outlines) != state.sent
     }
 

@@ -16,8 +16,9 @@ use std::time::Duration;
 
 /// How long a login waits for its volume. After that, its outcome is [`Locator::timed_out`].
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long [`Step::Announce`] waits for an answer.
-pub const ANNOUNCE_MAX: Duration = Duration::from_millis(500);
+/// How long [`Step::Announce`] waits for an answer. It leaves time to pass over a manager that hangs, and is well below
+/// the five seconds that ESXi gives a login.
+pub const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(160));
 const LEAVING: &str = "the volume is leaving this gateway";
 

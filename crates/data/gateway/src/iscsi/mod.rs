@@ -21,4 +21,5 @@ pub use link::{Link, Room, SessionMemory};
 pub use member::Entry;
 pub use redirect::{Owner, Redirects, Verdict, nearest};
 pub use target::Target;
+pub(crate) use usage::ARRIVAL;
 pub use window::first_window;

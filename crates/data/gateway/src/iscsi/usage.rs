@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// How long a session that broke still counts. Otherwise a stray login elsewhere would take the volume in the pause.
 const LINGER: Duration = Duration::from_secs(30);
-/// How long a login that waits for storage still counts after its last attempt.
-const ARRIVAL: Duration = Duration::from_secs(2);
+/// How long a login without a session still counts after it has attached the volume, or has last waited for storage.
+pub(crate) const ARRIVAL: Duration = Duration::from_secs(2);
 /// The most initiators that are remembered. Two would be enough to keep the volume.
 const ABSENT_MAX: usize = 64;
 

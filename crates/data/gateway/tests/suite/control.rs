@@ -1,7 +1,9 @@
 //! The gateway's side of the control plane. The tests play the cluster managers.
 
+use crate::world::turns::Client;
 use quoin_api::v1;
-use quoin_gateway::control::{AttachFor, Clients, Control, OpenErrorKind, Profile};
+use quoin_gateway::connections::Connections;
+use quoin_gateway::control::{AttachFor, Attaching, Clients, Control, OpenErrorKind, Profile};
 use quoin_gateway::core::Core;
 use quoin_replication::Timing;
 use quoin_types::{EXTENT_BYTES, Epoch, InstanceId, Moment, VolumeId};
@@ -41,6 +43,19 @@ impl Gateway {
 
     /// Gets the volume in epoch 5, after `previous` had it in epoch 4.
     pub(crate) fn attach(&mut self, previous: InstanceId) {
+        let reply = Self::grant(previous);
+        assert_eq!(self.control.on_attach_reply(&mut self.core, reply, &[], Moment::ZERO), Ok(None));
+    }
+
+    /// The same for an iSCSI login, which has not taken its next step yet.
+    pub(crate) fn attach_for_login(&mut self) {
+        let Self { core, control } = self;
+        let attaching = Attaching::new(AttachFor::Login { volume: VOLUME, take_over: None }, None);
+        let (mut connections, reply) = (Connections::<Client>::default(), Self::grant(GONE));
+        assert_eq!(attaching.start(control, core, &mut connections, reply, Moment::ZERO), Ok(None));
+    }
+
+    fn grant(previous: InstanceId) -> v1::AttachReply {
         let replicas = vec![v1::Replica { id: 1, node: 1, ..Default::default() }];
         let volume = v1::Volume {
             id: VOLUME.0,
@@ -52,15 +67,14 @@ impl Gateway {
             attachment: Some(v1::Attachment { epoch: 5, instance: OWN.0.into(), ..Default::default() }),
             ..Default::default()
         };
-        let reply = v1::AttachReply {
+        v1::AttachReply {
             volume: Some(volume),
             nodes: vec![v1::NodeAddress { node: 1, ..Default::default() }],
             cluster_id: CLUSTER.into(),
             previous_epoch: 4,
             previous_instance: previous.0.into(),
             ..Default::default()
-        };
-        assert_eq!(self.control.on_attach_reply(&mut self.core, reply, &[], Moment::ZERO), Ok(None));
+        }
     }
 
     pub(crate) fn heartbeat(&mut self, at_ms: u64, clients: &Clients) -> Option<v1::GatewayHeartbeatRequest> {

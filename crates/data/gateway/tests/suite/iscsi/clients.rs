@@ -52,3 +52,29 @@ fn the_usage_survives_protobuf_with_and_without_a_sole_initiator() {
     rig.ready("c");
     assert_eq!(usage(&rig, &[]), IscsiUsage { clients: 2, sole_initiator: None, logins: 3 });
 }
+
+/// How many clients a gateway reports so long after it has attached the volume for a login.
+fn count_after_attach(ms: u64, clients: &Clients) -> u32 {
+    let mut gateway = Gateway::new();
+    gateway.attach_for_login();
+    gateway.heartbeat(ms, clients).unwrap().attachments[0].clients
+}
+
+#[test]
+fn the_login_for_which_a_volume_is_attached_counts_for_a_while_before_it_has_a_session() {
+    assert_eq!([0, 1999, 2000].map(|ms| count_after_attach(ms, &Clients::default())), [1, 1, 0]);
+}
+
+#[test]
+fn that_login_counts_once_and_no_longer_than_its_session() {
+    let count =
+        |rig: &Rig| count_after_attach(0, &Clients::new(std::iter::empty(), Some(&rig.target), rig.now));
+    let mut rig = Rig::new();
+    assert_eq!(count(&rig), 1);
+    rig.target.on_login_waits(&initiator("a"), rig.now);
+    assert_eq!(count(&rig), 1);
+    let session = rig.ready("a");
+    assert_eq!(count(&rig), 1);
+    rig.target.close(session, quoin_gateway::iscsi::Ending::LoggedOut, rig.now);
+    assert_eq!(count(&rig), 0);
+}

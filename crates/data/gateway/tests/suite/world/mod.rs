@@ -4,7 +4,7 @@
 mod keys;
 mod rounds;
 mod sources;
-mod turns;
+pub(crate) mod turns;
 
 use quoin_disk::{Dir, MemDir, OpenMode};
 use quoin_gateway::core::{
