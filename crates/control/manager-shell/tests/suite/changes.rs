@@ -168,8 +168,9 @@ async fn a_steward_yields_to_any_gateway() {
     .await;
     let problems = status(&managers).await.unwrap().problems;
     assert!(!problems.iter().any(|problem| problem.contains("not available")), "{problems:?}");
-    // Whatever the steward reports, another gateway gets the volume at once.
-    let report = v1::AttachmentReport { clients: 7, ..all_well(&stewarded) };
+    // Whatever clients the steward reports, another gateway gets the volume at once. A report with segments would end
+    // the steward's work, and it might have left by then.
+    let report = v1::AttachmentReport { clients: 7, segments: Vec::new(), ..all_well(&stewarded) };
     gateway_reports(&managers, "gw-a", vec![report]).await;
     let attached = attach(&managers, "vol1", "gw-b", false).await.unwrap();
     assert_eq!(attached.previous_instance, instance("gw-a"));
