@@ -1,7 +1,8 @@
 //! Whether a machine may stop: what would be left without a majority or an undamaged copy, and why.
 //!
 //! A copy counts only if it is known to be in sync and its machine is not in maintenance. So whoever asks before each
-//! reboot never stops a volume.
+//! reboot never stops a volume. Changes go on between the answer and the stop, so the voters that a segment is about to
+//! have need a majority, too.
 
 use crate::findings::Fault;
 use crate::live::Presence;
@@ -11,8 +12,8 @@ use crate::view::harm::Harm;
 use crate::view::{View, excluded::first_few};
 use quoin_api::v1;
 use quoin_cluster::majority::{Tally, halves};
-use quoin_cluster::{Node, Process, Volume};
-use quoin_types::{GatewayId, NodeId, VolumeId};
+use quoin_cluster::{Node, Process, Replica, Segment, Volume, VolumeStage};
+use quoin_types::{GatewayId, NodeId, VolumeId, mark};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a copy cannot be relied on.
@@ -72,20 +73,23 @@ impl<'a> Stopping<'a> {
     pub(crate) fn harms_volumes(&self, counts: impl Fn(&Volume) -> bool) -> Option<String> {
         let state = self.view.state;
         let triage = Triage::new(&self.view);
-        let here = self.nodes.iter().flat_map(|node| state.needed_on(*node));
-        let ids: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
+        let ids: BTreeSet<VolumeId> =
+            self.nodes.iter().flat_map(|node| state.volumes_on(*node)).map(|(id, _)| id).collect();
         let mut stalled = Vec::new();
         let mut exposed = Vec::new();
         let mut lacks = BTreeSet::<(Lack, NodeId)>::new();
         let keeps_managers = self.keeps_all_managers();
         let mut needs_manager = false;
         let volumes = ids.iter().map(|id| &state.volumes()[id]);
+        let volumes = volumes.filter(|volume| state.outline(volume).stage == VolumeStage::Ready);
         for volume in volumes.filter(|volume| counts(volume) && !self.has_spare(&triage, volume)) {
             let message = self.view.volume_with(volume, volume.served_segments());
             let can_continue_alone =
                 self.view.can_continue_alone(volume) || (volume.may_shrink() && keeps_managers);
             let mut is_exposed = false;
-            for half in message.segments.iter().flat_map(halves) {
+            let segments = volume.served_segments().iter().zip(&message.segments);
+            let coming = segments.map(|(stored, segment)| self.coming_voters(volume, stored, segment));
+            for half in message.segments.iter().flat_map(halves).chain(coming) {
                 let stops = |node: NodeId| self.nodes.contains(&node);
                 let is_reliable = |copy: &v1::Replica| self.lack(volume, copy).is_none();
                 let harm = Harm::of(&half, can_continue_alone, triage.damaged_on(volume), is_reliable, stops);
@@ -93,6 +97,9 @@ impl<'a> Stopping<'a> {
                 if harm.stalls
                     && let Some(found) = self.lacks_elsewhere(volume, &half)
                 {
+                    if half.iter().any(|copy| copy.role() == v1::ReplicaRole::Learner) {
+                        mark!("status.copy_without_a_vote_would_be_needed");
+                    }
                     stalled.push(volume.name.clone());
                     needs_manager |= volume.may_shrink() && half.len() == 2 && !can_continue_alone;
                     lacks.extend(found);
@@ -119,6 +126,23 @@ impl<'a> Stopping<'a> {
         };
         let names = first_few(&stalled);
         Some(format!("these volumes would lose their majority, so their clients would wait: {names} ({why})"))
+    }
+
+    /// The voters of a segment when its change is done, and the outdated copies on machines that may stop have their
+    /// votes back (rule D1). Other outdated copies are left out, because they may catch up later than these.
+    fn coming_voters<'m>(
+        &self,
+        volume: &Volume,
+        stored: &Segment,
+        segment: &'m v1::Segment,
+    ) -> Vec<&'m v1::Replica> {
+        let shown = |copy: &Replica| segment.replicas.iter().find(|shown| shown.id == copy.id.0);
+        let may_stop =
+            |copy: &&Replica| self.nodes.contains(&copy.node) || self.in_maintenance.contains(&copy.node);
+        let returning = stored.outdated().filter(may_stop).filter_map(shown);
+        let returning = returning.filter(|copy| copy.health() != v1::ReplicaHealth::Failed);
+        let lacking = (volume.settings.replicas as usize).saturating_sub(stored.next_voters().count());
+        stored.next_voters().filter_map(shown).chain(returning.take(lacking)).collect()
     }
 
     /// Whether no manager is about to stop. One or two managers have a majority only then.
@@ -166,10 +190,12 @@ impl<'a> Stopping<'a> {
             || volume.serving().is_some_and(|at| !is_beside(&self.machines, &at.gateway, self.nodes));
         match copy.health() {
             _ if self.in_maintenance.contains(&node) => Some(Lack::Maintenance),
+            // It gets its vote only when it is in sync.
+            _ if copy.role() == v1::ReplicaRole::Learner => None,
             _ if self.view.presence(node) != Presence::Online => Some(Lack::Absent),
             // The gateway may learn of a fault later than the managers, or only with the next crash.
             v1::ReplicaHealth::InSync if self.fails(node) => {
-                quoin_types::mark!("status.copy_in_sync_on_a_faulty_node");
+                mark!("status.copy_in_sync_on_a_faulty_node");
                 Some(Lack::Unusable)
             }
             v1::ReplicaHealth::InSync if keeps_gateway() => None,

@@ -157,3 +157,33 @@ fn copies_at_rest_that_their_node_doubts_count_only_after_a_check() {
     assert_eq!(epochs, [first; 20], "each gets one steward");
     announce(&mut fleet, 1).unwrap();
 }
+
+/// Begins to move a copy of a new volume to an empty node. No gateway runs, so the move gets no further. Returns the
+/// nodes that have the copies, and that empty node.
+fn with_move(replicas: u32) -> (Fleet, Vec<u64>, u64) {
+    let mut fleet = start(Layout { nodes: 4, volumes: 0, attached: 0, ..THREE });
+    let volume =
+        v1::CreateVolumeRequest { name: "db".into(), size_bytes: 1 << 30, replicas, ..Default::default() };
+    fleet.call(volume).unwrap();
+    fleet.gateways[0].stop(&mut fleet.managers);
+    let (used, empty): (Vec<u64>, Vec<u64>) = (1..=4).partition(|node| copies_on(&fleet, *node) > 0);
+    let [from, to] = [used[0], empty[0]].map(|node| format!("node-{node}"));
+    fleet.call(v1::MoveReplicaRequest { volume: "db".into(), segment: None, from, to }).unwrap();
+    (fleet, used, empty[0])
+}
+
+#[test]
+fn a_machine_that_is_about_to_get_the_only_copy_may_not_stop() {
+    let (mut fleet, _, to) = with_move(1);
+    assert_refused(&mut fleet, to, "clients would wait: db");
+}
+
+#[test]
+fn a_new_copy_in_maintenance_holds_up_the_machines_of_the_copies_that_stay() {
+    let (mut fleet, used, to) = with_move(3);
+    announce(&mut fleet, used[1]).expect("the new copy votes only when it is in sync");
+    fleet.ask(&request(used[1], Duration::ZERO, false)).unwrap();
+
+    announce(&mut fleet, to).unwrap();
+    assert_refused(&mut fleet, used[1], &format!("db (node-{to} is in maintenance)"));
+}
