@@ -69,7 +69,7 @@ use quoin_cluster::{Volume, VolumeStage};
 use quoin_history::Operation;
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, Epoch, Generation, NodeId, ReplicaId, ReplicaRole, SegmentId, Seq, VolumeId};
-use quoin_wire::Message;
+use quoin_wire::{Message, ResyncState};
 use restores_are_pinned::Restores;
 use sources_are_inherited::Contents;
 use standbys_follow::Standbys;
@@ -256,6 +256,12 @@ impl Observer {
         match message {
             Message::Positions(positions) => {
                 positions.replicas.iter().for_each(|position| self.memory.heard(position));
+            }
+            Message::StartEpochReply(reply) if reply.result.is_ok() => {
+                self.memory.heard_started(reply.replica, reply.epoch);
+            }
+            Message::ResyncReport(report) if report.state == ResyncState::Complete => {
+                self.memory.heard_started(report.replica, report.epoch);
             }
             Message::OpenReply(reply) => {
                 self.memory.heard_opened(reply);

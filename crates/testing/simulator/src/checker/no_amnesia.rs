@@ -34,7 +34,8 @@ pub(super) struct Memory {
     accepted: HashMap<ReplicaId, (Epoch, Seq)>,
     /// The highest epoch that each replica has promised (rule A1).
     promised: HashMap<ReplicaId, Epoch>,
-    /// The highest durable position that the gateway of an epoch has received from each replica.
+    /// The highest durable position that the gateway of an epoch has received from each replica that it knows to have
+    /// started that epoch.
     heard: HashMap<(ReplicaId, Epoch), Seq>,
     /// Replicas that have told the gateway of an epoch that they have less of it than was durable on them.
     condemned: BTreeMap<ReplicaId, Epoch>,
@@ -94,18 +95,27 @@ impl Memory {
         self.promised.remove(&replica);
     }
 
-    /// A gateway receives a replica's position.
+    /// A gateway learns that a replica has started its epoch, or has finished a resync in it.
+    pub(super) fn heard_started(&mut self, replica: ReplicaId, epoch: Epoch) {
+        self.heard.entry((replica, epoch)).or_default();
+    }
+
+    /// A gateway receives a replica's position. Before the replica has started the epoch, this is its former state.
     pub(super) fn heard(&mut self, position: &Position) {
-        let heard = self.heard.entry((position.replica, position.epoch)).or_default();
-        *heard = position.durable.max(*heard);
+        if let Some(heard) = self.heard.get_mut(&(position.replica, position.epoch)) {
+            *heard = position.durable.max(*heard);
+        }
     }
 
     /// A gateway receives a replica's report to an `Open`.
     pub(super) fn heard_opened(&mut self, reply: &OpenReply) {
         let Ok(report) = &reply.result else { return };
-        let heard = self.heard.get(&(reply.replica, reply.epoch)).copied().unwrap_or_default();
         let is_of_epoch = report.history.last().is_some_and(|last| last.epoch == reply.epoch);
-        if is_of_epoch && !report.mixed && report.last < heard {
+        if !is_of_epoch || report.mixed {
+            return;
+        }
+        let heard = self.heard.entry((reply.replica, reply.epoch)).or_default();
+        if report.last < *heard {
             self.condemned.insert(reply.replica, reply.epoch);
         }
     }
