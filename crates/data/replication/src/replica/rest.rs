@@ -33,6 +33,8 @@ pub(super) struct Tally {
     pub(super) began_at: Seq,
     /// Whether snapshots were taken since.
     pub(super) meets_snapshots: bool,
+    /// Whether the replica lacked a snapshot when a peer last listed them.
+    pub(super) lacks_snapshot: bool,
     /// How many extents were stored that count as progress.
     pub(super) pulled: u64,
     /// How many extents had no room when a pull last tried them all.

@@ -288,6 +288,7 @@ impl Puller {
         let delete = strange.map(|snapshot| snapshot.id).collect();
         let since = self.since;
         self.target = theirs.into_iter().find(|snapshot| snapshot.seq > since && is_wanted(snapshot.id));
+        self.tally.lacks_snapshot = self.target.is_some();
         if let Some(target) = self.target {
             self.tally.meets_snapshots |= target.seq > self.tally.began_at;
             self.check_join(target.seq)?;
@@ -507,17 +508,20 @@ impl Puller {
         Rest { left, overdue, tally, ..Rest::at(&self.order.history, through.max(self.since)) }
     }
 
-    /// The next live write was appended: its blocks win over pulled ones (rule S1).
+    /// N5: checks that the next live write may be appended.
     ///
     /// # Errors
-    /// The replica still had to make a snapshot, which must not contain this write.
-    pub fn wrote_live(&mut self, offset: u64, length: u64) -> Result<(), PullError> {
+    /// The replica has still to make a snapshot, as this pull or an earlier one has found. The snapshot must not contain
+    /// the write, so its extents would have to be pulled again.
+    pub fn may_write_live(&self) -> Result<(), PullError> {
+        if self.tally.lacks_snapshot { Err(PullError::LacksSnapshot) } else { Ok(()) }
+    }
+
+    /// The next live write was appended: its blocks win over pulled ones (rule S1).
+    pub fn wrote_live(&mut self, offset: u64, length: u64) {
         self.streamed = Seq(self.streamed.0.saturating_add(1));
         if self.streamed >= self.highest_stated {
             self.level_at = self.streamed;
-        }
-        if let Some(target) = self.target {
-            self.check_join(target.seq)?;
         }
         let end = u64::from(self.extents) * u64::from(BLOCKS_PER_EXTENT);
         let mut block = (offset / BLOCK_BYTES).min(end) as u32;
@@ -535,7 +539,6 @@ impl Puller {
             }
             block += count;
         }
-        Ok(())
     }
 
     /// The blocks of an extent, one bit each, that live writes have brought since the join.

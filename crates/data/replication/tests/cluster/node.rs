@@ -256,15 +256,20 @@ impl Node {
         offset: u64,
         values: Vec<u64>,
     ) {
+        if matches!(self.replica.take(session, epoch, seq), Ok(Take::Append))
+            && self.puller.as_ref().is_some_and(|puller| puller.may_write_live().is_err())
+        {
+            self.fail_pull(Refusal::LacksSnapshot);
+        }
         match self.replica.take(session, epoch, seq) {
             Ok(Take::Append) => {
                 let length = values.len() as u64 * BLOCK_BYTES;
                 self.store.append(Record::Operation { seq, first: (offset / BLOCK_BYTES) as u32, values });
                 self.replica.appended(seq);
-                match self.puller.as_mut().map(|puller| puller.wrote_live(offset, length)) {
-                    Some(Err(_)) => self.fail_pull(Refusal::LacksSnapshot),
-                    _ => self.finish_pull(),
+                if let Some(puller) = &mut self.puller {
+                    puller.wrote_live(offset, length);
                 }
+                self.finish_pull();
             }
             Ok(Take::Known) => self.tell_positions(),
             Err(reason) => self.refuse(session, epoch, seq, reason),

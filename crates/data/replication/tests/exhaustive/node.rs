@@ -231,7 +231,7 @@ impl Node {
         match self.replica.take(session, write.epoch, write.seq) {
             Ok(Take::Append) => {
                 if let Some(puller) = &mut self.puller {
-                    puller.wrote_live(write.offset, BLOCK_BYTES).expect("there are no snapshots");
+                    puller.wrote_live(write.offset, BLOCK_BYTES);
                 }
                 let block = (write.offset / BLOCK_BYTES) as usize;
                 self.store.append(Record::Write { seq: write.seq, block, value: write.data[0] });

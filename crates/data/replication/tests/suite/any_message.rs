@@ -140,7 +140,7 @@ proptest! {
                             puller.begin_stage([ExtentIndex(a as u32)]);
                         }
                         let _ = puller.next_request(2);
-                        let _ = puller.wrote_live(b, d);
+                        puller.wrote_live(b, d);
                         let _ = puller.on_list(ListReply { replica: ReplicaId(1), result: Ok((Seq(d), vec![])) });
                         let _ = (puller.next_request(2), puller.is_complete(replica.position()), puller.progress_bytes());
                     }

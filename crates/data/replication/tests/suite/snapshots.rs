@@ -318,13 +318,13 @@ fn n6_a_snapshot_that_is_no_longer_wanted_is_skipped() {
 fn n5_a_join_makes_snapshots_only_before_its_stream_begins() {
     let theirs = [(1, 7)];
     let mut late = puller(ResyncMode::Join);
-    late.wrote_live(0, BLOCK_BYTES).unwrap();
+    late.wrote_live(0, BLOCK_BYTES);
     assert_eq!(told(&mut late, 14, &theirs, &[]), Err(PullError::LacksSnapshot));
 
     let mut torn = puller(ResyncMode::Join);
     told(&mut torn, 14, &theirs, &[]).unwrap().unwrap();
     torn.begin_stage([]);
-    assert_eq!(torn.wrote_live(0, BLOCK_BYTES), Err(PullError::LacksSnapshot));
+    assert_eq!(torn.may_write_live(), Err(PullError::LacksSnapshot));
 
     // The snapshot's record belongs to the live stream, which is not sent snapshots during a join.
     assert_eq!(told(&mut puller(ResyncMode::Join), 14, &[(1, 12)], &[]), Err(PullError::LacksSnapshot));
@@ -338,7 +338,8 @@ fn n5_a_join_makes_snapshots_only_before_its_stream_begins() {
     still.next_request(4);
     told(&mut still, 14, &theirs, &theirs).unwrap().unwrap();
     still.begin_stage([]);
-    still.wrote_live(0, BLOCK_BYTES).unwrap();
+    still.may_write_live().unwrap();
+    still.wrote_live(0, BLOCK_BYTES);
     assert_eq!(listed(&mut still, 14, &[]), (None, 7));
     assert!(still.is_complete(Seq(14)) && !still.is_complete(Seq(13)), "S2");
 }

@@ -136,7 +136,7 @@ impl Node {
             session.touch(extents);
         }
         let Write { checksums, data, .. } = write;
-        let may_take = self.may_take(session, id, epoch, seq);
+        let may_take = self.admit_live(session, id, epoch, seq);
         let appended =
             self.append(session, (id, epoch, seq), (offset, length), may_take, |engine| match place {
                 Some(place) => engine.write_placed(id, seq, offset, &checksums, data, place),
@@ -159,7 +159,7 @@ impl Node {
         apply: impl Fn(&mut Engine, ReplicaId, Seq, u64, u64) -> Result<Lsn, quoin_store::Error>,
     ) -> Result<(), Fatal> {
         let Zero { replica: id, epoch, seq, offset, length } = zero;
-        let may_take = self.may_take(session, id, epoch, seq);
+        let may_take = self.admit_live(session, id, epoch, seq);
         // Zeroing a range may need new entries in the map, and these may need blocks.
         let zero = |engine: &mut Engine| engine.with_blocks(|engine| apply(engine, id, seq, offset, length));
         if self.append(session, (id, epoch, seq), (offset, length), may_take, zero)? {

@@ -4,13 +4,13 @@ use super::damage::Site;
 use super::effects::Effect;
 use super::pace::Party;
 use super::{Fatal, Node, Output, refusal_or_fatal};
-use quoin_replication::replica::{PullError, PulledExtent, Puller, Repairer, Rest, Verdict};
+use quoin_replication::replica::{PullError, PulledExtent, Puller, Repairer, Rest, Take, Verdict};
 use quoin_store::{DiskFormat, ExtentContent, PlaceId, View};
 use quoin_types::collections::HashMap;
 use quoin_types::extent::ExtentInfo;
 use quoin_types::limits::SEGMENT_BYTES_MAX;
 use quoin_types::rate_limit::RateLimit;
-use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SessionId, Version};
+use quoin_types::{EXTENT_BYTES, Epoch, ExtentIndex, Moment, ReplicaId, Seq, SessionId, Version};
 use quoin_wire::{Message, Refusal, Resync, ResyncMode, ResyncReport, ResyncState, SnapshotList};
 use std::time::Duration;
 
@@ -352,15 +352,33 @@ impl Node {
         Ok(())
     }
 
+    /// Like [`Node::may_take`], for a write that is about to be appended. N5: it ends a join that cannot take it, and is
+    /// then refused.
+    pub(super) fn admit_live(
+        &mut self,
+        session: SessionId,
+        id: ReplicaId,
+        epoch: Epoch,
+        seq: Seq,
+    ) -> Result<Take, Refusal> {
+        let take = self.may_take(session, id, epoch, seq)?;
+        if matches!(take, Take::Append)
+            && let Some(&pull) = self.pulls.by_replica.get(&id)
+            && let Some(Pull { work: Work::Resync(puller), .. }) = self.pulls.get(pull)
+            && let Err(error) = puller.may_write_live()
+        {
+            self.resync_broke(pull, error);
+            return self.may_take(session, id, epoch, seq);
+        }
+        Ok(take)
+    }
+
     /// A live write was appended. Pulled extents must not undo it, and it may have been the last thing missing.
     pub(super) fn took_live(&mut self, id: ReplicaId, offset: u64, length: u64) -> Result<(), Fatal> {
         let Some(pull) = self.pulls.by_replica.get(&id).copied() else { return Ok(()) };
         match self.pulls.pulls.get_mut(&pull).map(|pull| &mut pull.work) {
             Some(Work::Resync(puller)) if puller.order().mode == ResyncMode::Join => {
-                if let Err(error) = puller.wrote_live(offset, length) {
-                    self.resync_broke(pull, error);
-                    return Ok(());
-                }
+                puller.wrote_live(offset, length);
             }
             Some(Work::Repair(repairer)) => {
                 repairer.wrote_live(offset, length);

@@ -309,6 +309,27 @@ fn s5_what_a_broken_join_wrote_live_is_pulled_again() {
     test.join();
 }
 
+/// Every attachment begins with a join. What that wrote live would have to be pulled again for the snapshot.
+#[test]
+fn n5_short_attachments_do_not_undo_the_copying_of_a_snapshot() {
+    let mut test = Test::new(OFF);
+    test.rotate();
+    test.order(ResyncMode::Round);
+    test.serve(8);
+    for _ in 1..EXTENTS / 8 {
+        test.attach();
+        test.order(ResyncMode::Join);
+        (0..8).for_each(|extent| test.write_live(extent));
+        test.serve(8);
+        assert_eq!(test.report().0, ResyncState::Failed(Refusal::LacksSnapshot));
+        test.order(ResyncMode::Round);
+        test.serve(8);
+    }
+    test.attach();
+    test.join();
+    assert_eq!(test.fetches, EXTENTS + 8);
+}
+
 #[test]
 fn what_clients_change_is_no_progress_while_an_extent_never_arrives() {
     let mut test = Test::new(OFF);
