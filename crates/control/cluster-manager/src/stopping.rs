@@ -1,8 +1,8 @@
 //! Whether a machine may stop: what would be left without a majority or an undamaged copy, and why.
 //!
-//! A copy counts only if it is known to be in sync and its machine is not in maintenance. So whoever asks before each
-//! reboot never stops a volume. Changes go on between the answer and the stop, so the voters that a segment is about to
-//! have need a majority, too.
+//! A copy counts only if it is known to be in sync and its machine is not in maintenance. Changes go on between the
+//! answer and the stop, so the voters that a segment is about to have need a majority, too. Later copies go to a machine
+//! in maintenance only if they have no other place.
 
 use crate::findings::Fault;
 use crate::live::Presence;

@@ -140,6 +140,7 @@ fn condition(view: View<'_>, candidates: &Candidates, node: &Node) -> Condition 
     Condition {
         trust: match setback {
             _ if candidates.suspects.contains(&node.id) => Trust::Suspect,
+            _ if candidates.in_maintenance.contains(&node.id) => Trust::Suspect,
             Some(_) => Trust::Doubted,
             None => Trust::Trusted,
         },

@@ -2,7 +2,7 @@
 
 use super::View;
 use crate::live::Presence;
-use quoin_cluster::{Candidate, Feature, Mode, Node};
+use quoin_cluster::{Candidate, Feature, Mode, Node, Process};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 
@@ -17,15 +17,23 @@ pub(crate) struct Candidates {
     pub(crate) unprobed: usize,
     /// The online ones on which a copy or a probe has just failed.
     pub(crate) suspects: BTreeSet<NodeId>,
+    /// The online ones whose machines have been told that they may stop.
+    pub(crate) in_maintenance: BTreeSet<NodeId>,
 }
 
 impl Candidates {
     /// The online nodes as a command lists them. Every manager places the segments itself, from this list alone, and
     /// managers of all versions must get the same result. They all choose a node without free space last, so that is
-    /// how the list marks a suspect.
+    /// how the list marks a suspect. A node in maintenance keeps one free byte. It then comes after the others, but before
+    /// a second copy on one machine or in one zone.
     pub(crate) fn with_suspects_last(mut self) -> Vec<Candidate> {
-        let suspects = self.online.iter_mut().filter(|candidate| self.suspects.contains(&candidate.node));
-        suspects.for_each(|candidate| candidate.free_bytes = 0);
+        for candidate in &mut self.online {
+            if self.suspects.contains(&candidate.node) {
+                candidate.free_bytes = 0;
+            } else if self.in_maintenance.contains(&candidate.node) {
+                candidate.free_bytes = candidate.free_bytes.min(1);
+            }
+        }
         self.online
     }
 }
@@ -57,6 +65,8 @@ impl View<'_> {
                     let is_suspect =
                         duties.setbacks.is_recent(node.id, self.now()) || duties.probes.has_failed(node);
                     candidates.suspects.extend(is_suspect.then_some(node.id));
+                    let may_stop = live.is_in_maintenance(state, &Process::Node(node.id));
+                    candidates.in_maintenance.extend(may_stop.then_some(node.id));
                     candidates.unprobed += usize::from(duties.probes.is_pending(live, node));
                     // Candidates go into the log, and older managers would place copies without the limit.
                     let limit =

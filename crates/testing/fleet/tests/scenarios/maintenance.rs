@@ -187,3 +187,30 @@ fn a_new_copy_in_maintenance_holds_up_the_machines_of_the_copies_that_stay() {
     announce(&mut fleet, to).unwrap();
     assert_refused(&mut fleet, used[1], &format!("db (node-{to} is in maintenance)"));
 }
+
+#[test]
+fn new_volumes_avoid_a_machine_in_maintenance_unless_they_need_it() {
+    let mut fleet = start(Layout { volumes: 0, attached: 0, ..THREE });
+    announce(&mut fleet, 1).unwrap();
+    for (name, replicas) in [("a", 1), ("b", 1), ("c", 1), ("d", 2), ("e", 2)] {
+        create(&mut fleet, name, replicas, None).unwrap();
+    }
+    assert_eq!(copies_on(&fleet, 1), 0);
+    create(&mut fleet, "three", 3, None).unwrap();
+    assert_ne!(copies_on(&fleet, 1), 0);
+}
+
+#[test]
+fn a_drain_avoids_a_machine_in_maintenance() {
+    let mut fleet = start(Layout { volumes: 0, attached: 0, ..THREE });
+    set_mode(&mut fleet, 1, v1::NodeMode::Cordoned);
+    for name in ["a", "b", "c", "d"] {
+        create(&mut fleet, name, 1, None).unwrap();
+    }
+    assert_ne!(copies_on(&fleet, 2), 0);
+    set_mode(&mut fleet, 1, v1::NodeMode::Open);
+    announce(&mut fleet, 1).unwrap();
+    set_mode(&mut fleet, 2, v1::NodeMode::Draining);
+    fleet.until(4 * MINUTE, |fleet| copies_on(fleet, 2) == 0);
+    assert_eq!(copies_on(&fleet, 1), 0);
+}

@@ -81,7 +81,8 @@ pub enum Trust {
     Trusted,
     /// A copy did not work there. It gets repairs and copies from drained nodes, but no optional moves.
     Doubted,
-    /// A copy or a probe has only just failed there. It only gets copies that can go nowhere else.
+    /// A copy or a probe has only just failed there, or it is in maintenance. It only gets copies that can go nowhere
+    /// else.
     Suspect,
 }
 
