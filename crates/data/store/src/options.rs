@@ -89,6 +89,8 @@ pub struct Opened {
     /// Set if the disk could not shrink to the requested capacity, and kept its former one: the least capacity that
     /// holds its data.
     pub capacity_bytes_min: Option<u64>,
+    /// Whether the journal has lost records that the maps may have.
+    pub has_lost_records: bool,
     /// Whether all maps were read, because no summary of them could be used.
     pub has_read_maps: bool,
     /// The damaged map entries that this has found. Reading these extents fails until [`crate::Engine::put_extent`]

@@ -2,6 +2,7 @@
 
 pub(crate) mod failing;
 pub(crate) mod journal_end;
+pub(crate) mod lost_records;
 pub(crate) mod open;
 pub(crate) mod read_maps;
 pub(crate) mod recovery;

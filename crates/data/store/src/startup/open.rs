@@ -249,6 +249,9 @@ impl Engine {
         };
         let (end, replayed_slots) = engine.recover(checkpoint, uses_summary, &mut opened)?;
         engine.begin_incarnation(options, end, replayed_slots)?;
+        if opened.has_lost_records {
+            engine.forget_lost_records()?;
+        }
         if let Some(bytes) = capacity_bytes {
             engine.resize(bytes, &mut opened)?;
             engine.space.find_first_blocks()?;

@@ -55,8 +55,15 @@ impl Engine {
         }
         self.write_back.data_sync.sync().map_err(Error::io("syncing data"))?;
         let whole = Reader::new(ring.clone(), self.salt, &start);
-        let end = journal_end::find_end(whole, self.summaries.applied(), &*self.dir, &*self.data)?;
-        let summary = uses_summary.then(|| self.summaries.load(&start, end)).flatten();
+        let applied = self.summaries.applied();
+        let end = journal_end::find_end(whole, applied, &*self.dir, &*self.data)?;
+        opened.has_lost_records = applied > end;
+        if opened.has_lost_records {
+            quoin_types::mark!("summary.maps_are_ahead_of_journal");
+            tracing::error!("the maps may have records that the journal has lost");
+        }
+        let summary =
+            (uses_summary && !opened.has_lost_records).then(|| self.summaries.load(&start)).flatten();
         let rest = summary.map(|summary| self.restore_summary(summary));
         let mut reader = Reader::new(ring, self.salt, &start);
         reader.limit = end;
@@ -80,6 +87,10 @@ impl Engine {
                 }
                 opened.has_read_maps = true;
                 self.read_all_maps(opened)?;
+                if opened.has_lost_records {
+                    self.flush_maps_with_checkpoint();
+                    self.mark_unkept_extents()?;
+                }
             }
         }
         self.ensure_healthy()?;

@@ -63,15 +63,8 @@ impl SummaryFiles {
         Self { dir, salt, end: None, missed: 0, free_slots: 0 }
     }
 
-    /// Reads the summary of this checkpoint, whose journal ends at `journal_end`. Whatever goes wrong only means that
-    /// there is none.
-    pub(crate) fn load(&mut self, checkpoint: &Checkpoint, journal_end: Lsn) -> Option<Summary> {
-        if self.applied() > journal_end {
-            quoin_types::mark!("summary.maps_are_ahead_of_journal");
-            tracing::error!("the maps may have records that the journal has lost");
-            self.discard();
-            return None;
-        }
+    /// Reads the summary of this checkpoint. Whatever goes wrong only means that there is none.
+    pub(crate) fn load(&mut self, checkpoint: &Checkpoint) -> Option<Summary> {
         let (summary, end) = self.read(checkpoint)?;
         // A start should not wait for a new first frame.
         self.end = Some(SummaryEnd { limit: end.limit.max(end.offset + 1), ..end });

@@ -25,6 +25,41 @@ fn reopen(dir: &MemDir) -> (MemDir, Engine, quoin_store::Opened) {
     (image, engine, opened)
 }
 
+/// The layer's chunk is known only from the rotten record, but the live map has that record's entries.
+#[test]
+fn a_snapshot_never_shows_a_later_write_whose_record_has_rotted() {
+    let (dir, mut engine) = disk(64);
+    write_each(&mut engine, 0..17, 5);
+    let snapshot = take_snapshot(&mut engine, 1);
+    checkpoint(&mut engine);
+    // So many entries are stored at once, instead of being deferred.
+    engine.zero(ONE, Seq(19), 0, 16 * EXTENT).unwrap();
+    sync(&mut engine);
+    let rotten = dir.process_crash();
+    let last_batch = |name: &String| {
+        let batches = bytes_of(&rotten, name);
+        let headers = batches.chunks(BLOCK).enumerate().filter(|(_, page)| page.starts_with(b"QUOINJNL"));
+        let lsn = |page: &[u8]| u64::from_le_bytes(page[24..32].try_into().unwrap());
+        headers.map(|(at, page)| (lsn(page), name.clone(), (at * BLOCK) as u64)).max()
+    };
+    let (_, name, at) = rotten.list().unwrap().iter().filter_map(last_batch).max().unwrap();
+    damage(&rotten, &name, at + 70);
+
+    let kept = |engine: &Engine| {
+        [0, 15, 16].map(|extent| {
+            let info = engine.extent_info(ONE, snapshot, ExtentIndex(extent)).unwrap();
+            info.map(|info| info.version)
+        })
+    };
+    let (image, mut engine, _) = reopen(&rotten);
+    assert_eq!(engine.replica(ONE).unwrap().position, Seq(18));
+    assert_eq!(kept(&engine), [None, None, Some(Seq(17))]);
+    assert_eq!(engine.take_losses(), Vec::from_iter((0..16).map(|at| (ONE, snapshot, ExtentIndex(at)))));
+
+    let (engine, opened) = try_open(Arc::new(image.crash(1)), 2).unwrap();
+    assert_eq!((kept(&engine), opened.has_read_maps), ([None, None, Some(Seq(17))], false));
+}
+
 #[test]
 fn a_disk_is_refused_by_name() {
     let dir = MemDir::new();
