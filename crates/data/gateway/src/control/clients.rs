@@ -61,7 +61,7 @@ impl Control {
         }
     }
 
-    /// Counts that login, unless the target has heard of one.
+    /// Counts that login, until the target has had a session.
     pub(super) fn with_expected_login(&self, volume: VolumeId, mut clients: Clients, now: Moment) -> Clients {
         let until = self.attached(volume).and_then(|attached| attached.login_expected_until);
         if until.is_some_and(|until| now < until) && clients.iscsi.logins == 0 {
