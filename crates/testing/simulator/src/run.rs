@@ -466,7 +466,7 @@ fn last_round(world: &mut World) -> Result<(), String> {
     // No steward repairs a retained volume's copy while its node counts as one that keeps crashing.
     let patience = if world.setup.has_sources { HEALING_MAX } else { LAST_ROUND_MAX };
     until(world, patience, "the storage nodes do not come to rest", at_rest)?;
-    checker::check_volumes(world)?;
+    check_volumes(world)?;
     checker::bounded_memory(world)?;
     if world.setup.has_sources {
         until(world, HEALING_MAX, "not everything is deleted", World::delete_everything)?;
@@ -492,6 +492,23 @@ fn last_round(world: &mut World) -> Result<(), String> {
         )?;
     }
     Ok(())
+}
+
+/// The check sees the disks as after a crash. A block that a node has copied to another slot is only in its memory until the
+/// next checkpoint, so replay would copy it again, from a slot that may have rotted and that no scrub reads any more.
+fn check_volumes(world: &mut World) -> Result<(), String> {
+    let found_damage = |world: &World| -> Vec<Option<u64>> {
+        world.nodes.iter().map(|process| Some(process.node.as_ref()?.counters().damaged)).collect()
+    };
+    match checker::check_volumes(world) {
+        Err(problem) if world.observer.harm.is_any() && problem.contains(checker::DAMAGED_AT) => {
+            quoin_types::mark!("faults.source_of_a_copy_has_rotted");
+            let before = found_damage(world);
+            step(world, World::TWO_CHECKPOINTS)?;
+            if found_damage(world) == before { checker::check_volumes(world) } else { Err(problem) }
+        }
+        checked => checked,
+    }
 }
 
 /// Trims half of each volume: on full disks, lagging copies may have no room to catch up, and trims must work all the

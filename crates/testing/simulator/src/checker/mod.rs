@@ -50,6 +50,7 @@ pub(crate) mod volumes_share_fairly;
 pub(crate) use bounded_memory::{MemoryPeak, check as bounded_memory};
 pub(crate) use no_amnesia::Rotten;
 pub(crate) use no_space_leak::check as no_space_leak;
+pub(crate) use replicas_converge::DAMAGED_AT;
 pub(crate) use space_is_decided_early::Refused;
 pub(crate) use swaps_are_atomic::Swap;
 

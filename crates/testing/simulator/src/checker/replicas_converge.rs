@@ -7,6 +7,9 @@ use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, BootId, EXTENT_BYTES, ExtentIn
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// How a failure says that a block cannot be read.
+pub(crate) const DAMAGED_AT: &str = "is damaged at extent";
+
 /// The registers of each snapshot, with their values.
 pub(crate) type Shown = BTreeMap<SnapshotId, Vec<(u64, u64)>>;
 
@@ -94,7 +97,7 @@ pub(super) fn content(
     for extent in 0..segment_bytes / EXTENT_BYTES {
         match read(engine, ExtentIndex(extent as u32)) {
             Ok(ExtentOutcome::Data(content)) => extents.push(content),
-            Ok(_) => return Err(format!("replica {replica} is damaged at extent {extent}")),
+            Ok(_) => return Err(format!("replica {replica} {DAMAGED_AT} {extent}")),
             Err(error) => {
                 return Err(format!("replica {replica} cannot be read at extent {extent}: {error}"));
             }
