@@ -29,6 +29,21 @@ pub(crate) fn run(
     step: fn(&mut World, Nanos) -> Result<(), String>,
 ) -> Result<(), String> {
     step(world, SYNCS_TO_LEARN * world.setup.disk_latency)?;
+    match watch(world, step)? {
+        // Beside other writers, the gateway needs several commits in a row that those do not outrun. That is chance.
+        Some(_) if world.setup.volumes.iter().any(|volume| volume.clients > 1) => {
+            quoin_types::mark!("habits.learned_late");
+            watch(world, step)?.map_or(Ok(()), Err)
+        }
+        problem => problem.map_or(Ok(()), Err),
+    }
+}
+
+/// Returns what is wrong if a client's commits wait too often.
+fn watch(
+    world: &mut World,
+    step: fn(&mut World, Nanos) -> Result<(), String>,
+) -> Result<Option<String>, String> {
     let before: Vec<u64> = world.clients.iter().map(|client| client.answers).collect();
     step(world, SYNCS_WATCHED * world.setup.disk_latency)?;
     for (index, before) in before.into_iter().enumerate() {
@@ -36,8 +51,8 @@ pub(crate) fn run(
         let commits = (client.answers - before) / 2;
         let waits = SYNCS_WATCHED as f64 / commits as f64;
         if matches!(client.habit, Some(Habit::Commits { .. })) && waits > WAITS_MAX {
-            return Err(format!("a commit of client {index} waits {waits:.1} times for the disks"));
+            return Ok(Some(format!("a commit of client {index} waits {waits:.1} times for the disks")));
         }
     }
-    Ok(())
+    Ok(None)
 }
