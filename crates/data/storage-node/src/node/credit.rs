@@ -70,8 +70,21 @@ impl Session {
 }
 
 impl Node {
-    /// Grants a session what there is room for. Returns whether its credit changed.
+    /// Grants a session what there is room for. Returns whether its credit changed. Before the disk is reported as
+    /// full, sessions that hold much more give some back, because they may never use it.
     fn grant(&mut self, id: SessionId) -> bool {
+        let mut has_changed = self.grant_from_room(id);
+        while let Some(held) = self.sessions.get(&id).filter(|session| session.full).map(Session::unused)
+            && self.halve_credit_above(STEP_EXTENTS.max(2 * held))
+        {
+            mark!("credit.shared");
+            has_changed |= self.grant_from_room(id);
+        }
+        has_changed
+    }
+
+    /// The same, from the room that no session holds.
+    fn grant_from_room(&mut self, id: SessionId) -> bool {
         let promised: u64 = self.sessions.values().map(Session::unused).sum();
         self.engine.promise(promised);
         let space = self.engine.space();
@@ -120,16 +133,24 @@ impl Node {
     /// A replica that is being filled has found no room. Existing data is more important than future writes, so half of
     /// the gateways' unused credit is taken back, and the next pull finds that room.
     pub(super) fn take_back_credit(&mut self) {
-        let holders = self.sessions.iter().filter(|(_, session)| session.unused() > 0);
-        let holders: Vec<SessionId> = holders.map(|(id, _)| *id).collect();
-        for id in &holders {
-            if let Some(session) = self.sessions.get_mut(id) {
-                mark!("credit.taken_back");
-                session.granted = session.touched + session.unused() / 2;
-            }
+        if self.halve_credit_above(0) {
+            mark!("credit.taken_back");
+        }
+    }
+
+    /// Takes back half of the unused credit of each session that has more than `extents`. Returns whether there was
+    /// one. Writes that are already on their way may need the reserve.
+    fn halve_credit_above(&mut self, extents: u64) -> bool {
+        let mut holders = Vec::new();
+        for (id, session) in self.sessions.iter_mut().filter(|(_, session)| session.unused() > extents) {
+            session.granted = session.touched + session.unused() / 2;
+            holders.push(*id);
         }
         self.engine.promise(self.sessions.values().map(Session::unused).sum());
-        holders.into_iter().for_each(|id| self.send_positions(id, Vec::new()));
+        for id in &holders {
+            self.send_positions(*id, Vec::new());
+        }
+        !holders.is_empty()
     }
 
     /// A session opens a replica that another one may have opened before. A gateway may keep a session for ever after

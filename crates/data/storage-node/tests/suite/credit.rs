@@ -7,7 +7,7 @@ use quoin_storage_node::node::{Assignment, Node, Output, Wanted};
 use quoin_store::CheckpointJob;
 use quoin_types::{EXTENT_BYTES, Epoch, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{Message, Positions, Write};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -72,6 +72,27 @@ fn a_gateway_that_uses_nothing_leaves_some_for_others() {
     }
     assert!(credit_of(&mut node, 5) > 0, "ticks give nobody more than half");
     assert!(all.iter().sum::<u64>() <= EXTENTS, "no more than there is");
+}
+
+/// Each gateway gets half of what the others have left, which is nothing for the last ones.
+#[test]
+fn a_disk_is_not_full_while_other_gateways_hold_its_room() {
+    const DISK: u64 = 4096;
+    const GATEWAYS: u8 = 16;
+    const MEBIBYTE: u64 = (1 << 20) / EXTENT_BYTES;
+    let mut node = node(DISK);
+    assign(&mut node, Wanted::Created, 1..=GATEWAYS.into(), EXTENTS);
+    let mut held = BTreeMap::new();
+    for number in 1..=GATEWAYS {
+        let session = node.on_session(gateway(number));
+        held.extend(open(&mut node, session, number, number.into(), 1));
+        assert!(held[&session] >= MEBIBYTE, "gateway {number}: {held:?}");
+        assert!(held.values().sum::<u64>() <= DISK, "those that lose credit are told: {held:?}");
+    }
+    for _ in 0..10 {
+        hear(&mut node);
+    }
+    assert_eq!(credits(&hear(&mut node)), [], "credit does not go back and forth");
 }
 
 /// A gateway may keep its session for ever, even after others have taken over its volumes.
