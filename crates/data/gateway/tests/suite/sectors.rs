@@ -4,6 +4,7 @@ use crate::compare_and_write::swap;
 use crate::long_requests::{read, write};
 use crate::world::World;
 use quoin_gateway::core::{ClientOperation, Reply};
+use quoin_replication::writer::Failure;
 use quoin_types::Durability;
 
 const MIB: u64 = 1 << 20;
@@ -89,4 +90,22 @@ fn a_withdrawn_sector_is_not_written_with_the_next_one() {
     assert_eq!(world.replies.pop(), Some((withdrawn, Ok(Reply::Withdrawn))));
     assert_eq!(world.answer(next), Ok(Reply::Done));
     assert!(read(&mut world, 0, 2560).into_iter().step_by(512).eq([1, OLD, OLD, OLD, 3]));
+}
+
+#[test]
+fn the_sectors_of_a_lost_block_fail_together_unless_they_follow_a_write_of_all_of_it() {
+    let mut world = filled();
+    // Until the entries have left the journals.
+    (0..20_000).for_each(|_| world.step());
+    assert!((0..3).all(|node| world.rot_at(node, 0, 0, true)));
+    let before = Vec::from_iter((0..8).map(|sector| world.submit(write(sector * 512, 1, 512))));
+    let behind = [write(0, 2, 65536), write(512, 3, 512)].map(|operation| world.submit(operation));
+    assert_eq!(world.answer(before[0]), Err(Failure::Damaged));
+    let first_failed = world.now;
+    for ticket in &before[1..] {
+        assert_eq!(world.answer(*ticket), Err(Failure::Damaged));
+    }
+    assert_eq!(world.now, first_failed);
+    assert_eq!(behind.map(|ticket| world.answer(ticket)), [Ok(Reply::Done), Ok(Reply::Done)]);
+    assert!(read(&mut world, 0, 1536).into_iter().step_by(512).eq([2, 3, 2]));
 }

@@ -2,8 +2,8 @@
 
 use super::long::overlap;
 use super::{LinkTable, PartialChange, Volume};
-use quoin_replication::writer::Operation;
-use quoin_types::Moment;
+use quoin_replication::writer::{Failure, Operation};
+use quoin_types::{Moment, mark};
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -65,6 +65,23 @@ impl Volume {
             }
         }
         self.retry_changes(chosen, now, links);
+    }
+
+    /// L4: a block has turned out to be lost. The changes that would read it again fail with it, or each would wait for a
+    /// repair in turn. Those behind a change of the whole block may still succeed.
+    pub(super) fn fail_delayed_in(&mut self, block: &Range<u64>, failure: Failure) {
+        let mut may_be_replaced = false;
+        for piece in self.take_delayed() {
+            let is_here = overlap(&self.bytes_of_volume(piece.segment, piece.offset, piece.length), block);
+            let is_whole = matches!(piece.change, DelayedChange::Whole { .. });
+            may_be_replaced |= is_here && (is_whole || self.long.will_change(piece.request, block));
+            if is_here && !may_be_replaced {
+                mark!("sectors.failed_together");
+                self.piece_done(piece.request, Err(failure));
+            } else {
+                self.delayed.push_back(piece);
+            }
+        }
     }
 
     fn take_delayed(&mut self) -> VecDeque<Delayed> {

@@ -98,8 +98,12 @@ impl Volume {
         self.modifying.remove(&(change.segment, change.block));
         let at = self.bytes_of_volume(change.segment, change.block, 0).start;
         let outcome = outcome.map(|stored| self.decrypt(at, stored));
-        if let Ok(block) = &outcome {
-            self.change_block(request, change, block, now, links);
+        match &outcome {
+            Ok(block) => self.change_block(request, change, block, now, links),
+            Err(failure @ (Failure::Damaged | Failure::DamagedInReach)) => {
+                self.fail_delayed_in(&(at..at + BLOCK_BYTES), *failure);
+            }
+            Err(_) => {}
         }
         self.piece_done(request, outcome.map(drop));
         self.resume_delayed(now, links);
