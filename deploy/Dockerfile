@@ -1,6 +1,6 @@
 # From the repository's root:
 #
-#   docker build -f deploy/Dockerfile -t localhost/quoin:0.5.0 .
+#   docker build -f deploy/Dockerfile -t localhost/quoin:0.6.0 .
 #   docker build -f deploy/Dockerfile -t localhost/quoin-nfs:2 --target nfs .     (only for shares)
 #
 # The images have the same files as those of `cargo xtask image`. The tools come from Debian 12, because newer versions

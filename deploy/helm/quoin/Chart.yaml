@@ -2,7 +2,7 @@ apiVersion: v2
 name: quoin
 description: Replicated block storage, with disks that follow their pods
 type: application
-version: 0.5.0
-appVersion: "0.5.0"
+version: 0.6.0
+appVersion: "0.6.0"
 kubeVersion: ">=1.32.0-0"
 keywords: [storage, csi, block]
