@@ -24,7 +24,6 @@ use architecture::Architecture;
 use checks::{Group, Selection, report};
 use clap::{Args, Parser, Subcommand};
 use package::Build;
-use released::Release;
 use std::num::NonZeroU8;
 use std::process::ExitCode;
 
@@ -76,12 +75,8 @@ enum Task {
     Release(release::Options),
     /// Check the Helm chart, its alerts and its dashboard
     Chart,
-    /// Build the released versions in target/released, for the upgrade tests
-    Released {
-        /// Only this one, such as 0.4.0
-        #[arg(value_parser = Release::parse)]
-        version: Option<Release>,
-    },
+    /// Build the last release in target/released, for the upgrade tests
+    Released,
     /// Run one benchmark, or all those that take only minutes and need no root
     Bench {
         /// Run it this often, and end with the median and the range of each figure
@@ -195,10 +190,7 @@ fn main() -> ExitCode {
         Task::Image(options) => report("image", || image::run(options.build()?)),
         Task::Release(options) => report("release", || release::run(&options)),
         Task::Chart => report("chart", chart::run),
-        Task::Released { version } => {
-            let releases = version.as_ref().map_or(&released::ALL[..], std::slice::from_ref);
-            report("build of the releases", || released::build(releases))
-        }
+        Task::Released => report("build of the last release", released::build),
         Task::Bench { runs, benchmark } => {
             benchmark.map_or_else(|| bench::run_all(runs), |benchmark| benchmark.run(runs))
         }

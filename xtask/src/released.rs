@@ -1,4 +1,4 @@
-//! `cargo xtask released`: builds releases from git's history, for the tests that run them beside this version.
+//! `cargo xtask released`: builds the last release from git's history, for the tests that run it beside this version.
 
 use crate::package;
 use crate::workspace::{self, PROFILE, at};
@@ -6,76 +6,49 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A released version.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Release {
-    version: &'static str,
-    commit: &'static str,
-}
-
-pub(crate) const LAST: Release = Release { version: "0.4.0", commit: "81f4ca6e" };
-const V0_3: Release = Release { version: "0.3.0", commit: "4ea71646" };
-/// The releases that the upgrade tests run.
-pub(crate) const ALL: [Release; 3] = [LAST, V0_3, Release { version: "0.2.0", commit: "b35ac35" }];
-/// The releases whose programs must accept the chart's command lines.
-pub(crate) const FOR_THE_CHART: [Release; 2] = [LAST, V0_3];
+/// The last release.
+const VERSION: &str = "0.5.0";
+const COMMIT: &str = "d345549f";
 const PROFILES: &str = "\n[profile.";
 
-impl Release {
-    /// Reads a version on the command line.
-    pub(crate) fn parse(version: &str) -> Result<Self, String> {
-        let found = ALL.into_iter().find(|release| release.version == version);
-        found.ok_or_else(|| format!("the tests run {}", ALL.map(|release| release.version).join(", ")))
-    }
-
-    /// Where [`build`] leaves its program.
-    pub(crate) fn program(self) -> PathBuf {
-        self.dir().join("quoin")
-    }
-
-    fn dir(self) -> PathBuf {
-        workspace::target().join("released").join(self.commit)
-    }
+/// Where [`build`] leaves the release's program. Its Debian package is beside it, as `quoin.deb`.
+pub(crate) fn program() -> PathBuf {
+    dir().join("quoin")
 }
 
-/// Whether the releases' sources are available. A shallow clone or an exported tree lacks them.
+fn dir() -> PathBuf {
+    workspace::target().join("released").join(COMMIT)
+}
+
+/// Whether the release's sources are available. A shallow clone or an exported tree lacks them.
 pub(crate) fn is_in_history() -> bool {
-    ALL.iter().all(|Release { commit, .. }| {
-        workspace::output(&mut git(&["cat-file", "-e", &format!("{commit}^{{commit}}")])).is_ok()
-    })
+    workspace::output(&mut git(&["cat-file", "-e", &format!("{COMMIT}^{{commit}}")])).is_ok()
 }
 
-/// Builds those of these releases that are missing: `target/released/COMMIT/quoin`, and beside it `quoin.deb` for the
-/// last release.
-pub(crate) fn build(releases: &[Release]) -> Result<(), String> {
-    let missing: Vec<Release> =
-        releases.iter().copied().filter(|release| !release.program().exists()).collect();
-    if missing.is_empty() {
+/// Builds the release's program and its package, unless they exist.
+pub(crate) fn build() -> Result<(), String> {
+    if program().exists() {
         return Ok(());
     }
     let scratch = workspace::target().join("released/scratch");
     let (source, target) = (scratch.join("source"), scratch.join("target"));
     workspace::empty_dir(&scratch)?;
     reuse_dependencies(&target)?;
-    for release in missing {
-        extract(release.commit, &source)?;
-        let program = compile(release.commit, &source, &target)?;
-        let dir = release.dir();
-        workspace::empty_dir(&dir)?;
-        if release == LAST {
-            let package = package::of_release(&scratch.join("package"), &source, &program, release.version)?;
-            fs::rename(package, dir.join("quoin.deb")).map_err(at(&dir))?;
-        }
-        // This comes last, so that an interrupted build counts as missing.
-        fs::rename(program, release.program()).map_err(at(&dir))?;
-    }
+    extract(&source)?;
+    let built = compile(&source, &target)?;
+    let package = package::of_release(&scratch.join("package"), &source, &built, VERSION)?;
+    let dir = dir();
+    workspace::empty_dir(&dir)?;
+    fs::rename(package, dir.join("quoin.deb")).map_err(at(&dir))?;
+    // This comes last, so that an interrupted build counts as missing.
+    fs::rename(built, program()).map_err(at(&dir))?;
     fs::remove_dir_all(&scratch).map_err(at(&scratch))
 }
 
-/// Unpacks a release's sources, and gives them today's profiles.
-fn extract(commit: &str, source: &Path) -> Result<(), String> {
+/// Unpacks the release's sources, and gives them today's profiles.
+fn extract(source: &Path) -> Result<(), String> {
     workspace::empty_dir(source)?;
-    workspace::output(git(&["archive", commit, "--output"]).arg(source.join("source.tar")))?;
+    workspace::output(git(&["archive", COMMIT, "--output"]).arg(source.join("source.tar")))?;
     // The files get the present time, so that cargo does not mistake a build of other sources for theirs.
     let mut tar = Command::new("tar");
     workspace::output(tar.args(["--extract", "--touch", "--file", "source.tar"]).current_dir(source))?;
@@ -84,12 +57,12 @@ fn extract(commit: &str, source: &Path) -> Result<(), String> {
     workspace::write(&manifest, with_profiles(&workspace::read(&manifest)?, &today))
 }
 
-fn compile(commit: &str, source: &Path, target: &Path) -> Result<PathBuf, String> {
+fn compile(source: &Path, target: &Path) -> Result<PathBuf, String> {
     let mut cargo = workspace::cargo(&["build", "--locked", "--bin", "quoin", "--profile", PROFILE]);
     // A dependency is only reused if it has the same features as in the full test run. There are no examples, but
     // asking for them adds the features that tests need.
     cargo.args(["--workspace", "--examples", "--target-dir"]).arg(target).current_dir(source);
-    cargo.env("QUOIN_COMMIT", commit).env_remove("CARGO_BUILD_TARGET");
+    cargo.env("QUOIN_COMMIT", COMMIT).env_remove("CARGO_BUILD_TARGET");
     workspace::run(&mut cargo)?;
     Ok(target.join(PROFILE).join("quoin"))
 }

@@ -16,7 +16,7 @@ mod values;
 pub(crate) use pack::pack;
 
 use crate::package::{Build, Program};
-use crate::released::{self, Release};
+use crate::released;
 use crate::tools::{self, conda};
 use crate::workspace::{self, at};
 use serde_json::Value;
@@ -54,13 +54,12 @@ pub(crate) fn check(program: &Path) -> Result<(), String> {
     ensure(failures.is_empty(), &failures.join("\n"))
 }
 
-/// Checks that older programs accept the chart's command lines, since an upgrade keeps a user's `image.tag`.
-pub(crate) fn check_with_releases() -> Result<(), String> {
+/// Checks that the last release accepts the chart's command lines, since an upgrade keeps a user's `image.tag`.
+pub(crate) fn check_with_release() -> Result<(), String> {
     let (values, scratch) = (chart().join("values.yaml"), workspace::target().join("chart"));
-    released::FOR_THE_CHART.map(Release::program).iter().try_for_each(|program| {
-        workspace::empty_dir(&scratch)?;
-        check_values_file(&values, program, &scratch).map_err(at(program))
-    })
+    let program = released::program();
+    workspace::empty_dir(&scratch)?;
+    check_values_file(&values, &program, &scratch).map_err(at(&program))
 }
 
 fn values_files() -> Result<Vec<PathBuf>, String> {

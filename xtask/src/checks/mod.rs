@@ -146,9 +146,8 @@ fn groups_and_clusters(selection: &Selection) -> Outcome {
         outcome = outcome.and(check("canaries", mutants::canaries));
     }
     if selection.has(Group::Upgrades) {
-        let chart = || check("chart with the releases", chart::check_with_releases);
-        outcome =
-            outcome.and(check("build of the releases", || released::build(&released::ALL)).and_then(chart));
+        let chart = || check("chart with the last release", chart::check_with_release);
+        outcome = outcome.and(check("build of the last release", released::build).and_then(chart));
     }
     if selection.has(Group::Shares) {
         outcome = outcome.and(check("server for shares", chart::shares::pack_for_tests));
@@ -206,7 +205,7 @@ fn emulated_machines(selection: &Selection, filter: &mut String) -> Outcome {
         }
         outcome = outcome
             .and(check("systems of Debian 12 and 13", tools::machines::provide_for_lifecycle))
-            .and(check("package of the last release", || released::build(&[released::LAST])));
+            .and(check("package of the last release", released::build));
     }
     outcome
 }
