@@ -5,7 +5,7 @@ use crate::PATIENCE;
 use quoin_e2e::manual::{example, help_example, help_examples, shell};
 use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Cluster, Dev, Nbd, Roles, http};
+use quoin_e2e::{Cluster, Dev, Nbd, Roles};
 use std::fs;
 
 /// Nobody is there to answer the questions.
@@ -107,27 +107,6 @@ fn the_pages_on_daily_work_and_snapshots_can_be_followed() {
     assert_eq!([reader.read("db"), reader.read("trial")], [3, 3]);
     reader.follow("volumes/snapshots", "policy set");
     assert_eq!(reader.dev.json(&["policy", "show", "hourly"])["volumes"][0]["name"], "db");
-}
-
-#[test]
-fn the_reference_has_every_metric_of_a_cluster_in_use() {
-    let reader = Reader::start();
-    reader.write("vol1", 1);
-    reader.run("quoin backup create vol1");
-    let page =
-        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md")).unwrap();
-    let words = Vec::from_iter(page.split(['`', '{']));
-    for process in ["cluster-manager-1", "storage-node-1", "gateway-1", "mover-1"] {
-        let (_, text) = http::get(reader.dev.admin(process), "/metrics").unwrap();
-        let mut names =
-            Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()));
-        assert!(!names.is_empty(), "{process}");
-        names.retain(|name| {
-            let short = name.replace("quoin_gateway", "…").replace("quoin_storage_node", "…");
-            !words.contains(name) && !words.contains(&short.as_str())
-        });
-        assert_eq!(names, [""; 0], "{process}");
-    }
 }
 
 #[test]

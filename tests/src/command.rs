@@ -173,11 +173,11 @@ pub fn quoin(arguments: &[&str]) -> Command {
 /// The same as [`quoin`], for the release with this commit.
 ///
 /// # Panics
-/// If it has not been built, or the caller is not in the module `upgrade`. The other tests run without the releases.
-pub(crate) fn released_quoin(commit: &str, arguments: &[&str]) -> Command {
+/// If it has not been built, or the caller is not in the module `upgrade`. The other tests run without the release.
+pub(crate) fn released_quoin(arguments: &[&str]) -> Command {
     let test = std::thread::current().name().unwrap_or_default().to_owned();
     assert!(test.starts_with("upgrade::"), "{test} uses a release: move it to the module `upgrade`");
-    let path = target().join("released").join(commit).join("quoin");
+    let path = target().join("released").join(crate::released::LAST).join("quoin");
     assert!(path.exists(), "{} does not exist: run `cargo xtask released`", path.display());
     without_settings(path, arguments)
 }

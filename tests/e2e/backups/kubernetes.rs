@@ -37,7 +37,7 @@ pub(super) fn provision(plugin: &Controller, request: CreateVolumeRequest) -> Re
     call(plugin.client().create_volume(request)).map(|answer| answer.volume.unwrap())
 }
 
-pub(super) fn publish(dev: &Dev, plugin: &Controller, id: &str, name: &str) -> Nbd {
+pub(crate) fn publish(dev: &Dev, plugin: &Controller, id: &str, name: &str) -> Nbd {
     plugin.publish(id, "gateway-1", &block()).unwrap();
     open(dev, name)
 }

@@ -6,13 +6,13 @@ mod directory;
 mod drill;
 mod encrypted;
 mod key;
-mod kubernetes;
+pub(crate) mod kubernetes;
 mod limit;
 mod mishaps;
 mod mover;
 pub(crate) mod policies;
 mod restore;
-mod returning;
+pub(crate) mod returning;
 mod s3;
 mod standby;
 

@@ -18,12 +18,12 @@ use tonic::{Code, Result};
 const CLASS: [(&str, &str); 2] = [("restoreFrom", "local"), ("site", "production")];
 const RESTORED_FROM: &str = "quoin.io/restored-from";
 
-fn returning(name: &str, claim: &str) -> CreateVolumeRequest {
+pub(crate) fn returning(name: &str, claim: &str) -> CreateVolumeRequest {
     claim_request(name, claim, &CLASS)
 }
 
 /// Repeats the call as the provisioner does.
-fn until_provisioned(plugin: &Controller, request: &CreateVolumeRequest) -> Volume {
+pub(crate) fn until_provisioned(plugin: &Controller, request: &CreateVolumeRequest) -> Volume {
     until("the claim's volume", PATIENCE, || {
         provision(plugin, request.clone()).map_err(|status| status.to_string())
     })

@@ -1,5 +1,6 @@
 //! Secure clusters: docs/setup/security.md.
 
+mod closing;
 mod disasters;
 mod frames;
 mod joining;

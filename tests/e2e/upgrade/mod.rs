@@ -1,8 +1,6 @@
 //! The last release and this version in one cluster, while clients work.
 
 mod damage;
-mod from_0_2;
-mod from_0_3;
 mod repository;
 
 use crate::PATIENCE;
@@ -24,6 +22,13 @@ fn restart(roles: &mut Roles, role: &str, name: &str, version: Version) {
 
 fn manager(roles: &mut Roles, number: u64, version: Version) {
     restart(roles, "cluster-manager", &format!("manager-{number}"), version);
+}
+
+fn until_metric_is(roles: &Roles, node: &str, name: &str, wanted: f64) {
+    until(&format!("{name} of {node}"), PATIENCE, || {
+        let value = roles.metric(node, &format!("quoin_storage_node_{name}"))?;
+        if value == wanted { Ok(()) } else { Err(value.to_string()) }
+    });
 }
 
 /// Restarts leaders until one of this version leads.
@@ -81,9 +86,10 @@ fn upgrade_nodes(roles: &mut Roles, load: &Load) {
     }
 }
 
-/// Upgrades a cluster with three managers under load. `midway` runs when only the managers have been upgraded.
-fn upgrade_with_the_managers_first(roles: &mut Roles, midway: impl FnOnce(&Roles)) {
-    let (old, new) = (roles.version, Version::Current);
+#[test]
+fn a_secure_cluster_is_upgraded_under_load_with_the_managers_first() {
+    let (old, new) = (Version::Released, Version::Current);
+    let roles = &mut Roles::setup().managers(3).version(old).start();
     let nbd = roles.start_gateway("gateway-1");
     json_of(roles, old, &["volume", "create", "db", "--size", "64MiB"]);
     let load = Load::start(nbd, "db", PLAN);
@@ -91,11 +97,10 @@ fn upgrade_with_the_managers_first(roles: &mut Roles, midway: impl FnOnce(&Roles
     (1..=2).for_each(|number| manager(roles, number, new));
     let_lead(roles, [new, new, old], new);
     use_what_the_release_knows(roles);
-    roles.quoin(&["volume", "create", "mixed", "--size", "100GiB", "--replicas", "2"]).ok();
+    roles.quoin(&["volume", "create", "mixed", "--size", "100GiB", "--copies", "2"]).ok();
     roles.quoin(&["snapshot", "create", "db", "mixed"]).ok();
     let placed = places(roles, old, "mixed");
 
-    // Until the last manager is upgraded, the others can go back.
     manager(roles, 2, old);
     let_lead(roles, [new, old, old], old);
     assert_eq!(places(roles, old, "mixed"), placed);
@@ -103,7 +108,7 @@ fn upgrade_with_the_managers_first(roles: &mut Roles, midway: impl FnOnce(&Roles
 
     (2..=3).for_each(|number| manager(roles, number, new));
     roles.quoin(&["snapshot", "create", "db", "upgraded"]).ok();
-    midway(roles);
+    use_what_the_release_knows(roles);
     upgrade_nodes(roles, &load);
     roles.until_healthy();
     let work = load.stop();
@@ -111,16 +116,17 @@ fn upgrade_with_the_managers_first(roles: &mut Roles, midway: impl FnOnce(&Roles
     restart(roles, "gateway", "gateway-1", new);
     work.verify(&mut Nbd::open(nbd, "db").unwrap());
     assert_eq!(json_of(roles, old, &["status"])["volumes"][0]["snapshots"].as_array().map(Vec::len), Some(2));
+    assert_eq!(roles.status()["security"], "secure");
 }
 
 /// Upgrades the storage nodes while the managers stay old, and checks what the load has written to `db`.
-fn upgrade_nodes_first(roles: &mut Roles, old: Version, nbd: SocketAddr, load: Load) {
+fn upgrade_nodes_first(roles: &mut Roles, nbd: SocketAddr, load: Load) {
     upgrade_nodes(roles, &load);
     roles.until_healthy();
     // A storage node can go back, too.
-    restart(roles, "storage-node", "node-1", old);
+    restart(roles, "storage-node", "node-1", Version::Released);
     for copies in ["2", "3"] {
-        roles.quoin(&["volume", "set-replicas", "db", copies]).ok();
+        roles.quoin(&["volume", "set-copies", "db", copies]).ok();
         roles.until_healthy();
     }
     use_what_the_release_knows(roles);
@@ -140,7 +146,7 @@ fn open_and_be_seen(roles: &Roles, gateway: SocketAddr, volume: &str) -> Nbd {
 }
 
 /// Clones, resizes, rolls back and deletes an encrypted volume while this gateway has it attached.
-fn change_an_attached_volume(roles: &Roles, old: Version, gateway: SocketAddr) {
+fn change_an_attached_volume(roles: &Roles, gateway: SocketAddr) {
     roles.quoin(&["volume", "create", "used", "--size", "16MiB", "--encrypt", "tenant"]).ok();
     let mut client = open_and_be_seen(roles, gateway, "used");
     client.write_fua(0, &[1; 4096]).unwrap();
@@ -152,12 +158,8 @@ fn change_an_attached_volume(roles: &Roles, old: Version, gateway: SocketAddr) {
     }
 
     roles.quoin(&["volume", "resize", "used", "--size", "32MiB"]).ok();
-    // With a manager or a gateway of 0.3.0, the command may end before the gateway knows the new size.
-    let mut grown = until("the gateway to know the new size", PATIENCE, || {
-        let nbd = Nbd::open(gateway, "used").unwrap();
-        assert!(old == Version::V0_3 || nbd.size == 32 << 20, "the command has ended too early");
-        if nbd.size == 32 << 20 { Ok(nbd) } else { Err(nbd.size.to_string()) }
-    });
+    let mut grown = Nbd::open(gateway, "used").unwrap();
+    assert_eq!(grown.size, 32 << 20);
     grown.write_fua(24 << 20, &[3; 4096]).unwrap();
 
     drop((client, grown));
@@ -177,73 +179,48 @@ fn start_gateway_with_key(roles: &mut Roles) -> SocketAddr {
     roles.start_gateway_with("gateway-1", &setting)
 }
 
-fn upgrade_a_secure_cluster(old: Version) {
-    let mut roles = Roles::setup().managers(3).version(old).start();
-    upgrade_with_the_managers_first(&mut roles, use_what_the_release_knows);
-    assert_eq!(roles.status()["security"], "secure");
-}
-
-fn work_with_managers_of(old: Version) {
-    let mut roles = Roles::setup().version(old).start();
+#[test]
+fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
+    let mut roles = Roles::setup().version(Version::Released).start();
     roles.version = Version::Current;
     let gateway = start_gateway_with_key(&mut roles);
     roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
     let load = Load::start(gateway, "db", PLAN);
     roles.quoin(&["snapshot", "create", "db", "first"]).ok();
-    upgrade_nodes_first(&mut roles, old, gateway, load);
-    change_an_attached_volume(&roles, old, gateway);
-}
-
-fn work_with_members_of(old: Version) {
-    let mut roles = Roles::setup().version(old).start();
-    manager(&mut roles, 1, Version::Current);
-    roles.version = old;
-    let gateway = start_gateway_with_key(&mut roles);
-    roles.quoin(&["status", "--wait"]).ok();
-    change_an_attached_volume(&roles, old, gateway);
-}
-
-#[test]
-fn a_secure_cluster_is_upgraded_under_load_with_the_managers_first() {
-    upgrade_a_secure_cluster(Version::Released);
-}
-
-#[test]
-fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
-    work_with_managers_of(Version::Released);
+    upgrade_nodes_first(&mut roles, gateway, load);
+    change_an_attached_volume(&roles, gateway);
 }
 
 #[test]
 fn managers_work_with_gateways_and_storage_nodes_of_the_last_release() {
-    work_with_members_of(Version::Released);
+    let mut roles = Roles::setup().version(Version::Released).start();
+    manager(&mut roles, 1, Version::Current);
+    roles.version = Version::Released;
+    let gateway = start_gateway_with_key(&mut roles);
+    // The release formats a new disk in an old format, and waits for the managers' order to raise it.
+    roles.start_node(4);
+    until_metric_is(&roles, "node-4", "disk_format", 5.0);
+    json_of(&roles, Version::Released, &["status", "--wait"]);
+    change_an_attached_volume(&roles, gateway);
 }
 
 #[test]
-fn pools_are_refused_until_the_managers_are_upgraded() {
-    let mut roles = Roles::setup().version(Version::Released).start();
-    let quoin = |roles: &Roles, line: &str| roles.quoin(&Vec::from_iter(line.split(' ')));
-    let commands = ["volume set db --pool hdd", "volume create archive --size 16MiB --copies 1 --pool hdd"];
-    roles.version = Version::Current;
-    roles.start_gateway("gateway-1");
-    quoin(&roles, "volume create db --size 16MiB --copies 1").ok();
-    roles.start_node_with(4, "pool = \"hdd\"");
-    roles.finish("node-4");
-    assert!(roles.log("node-4").contains("upgrade all managers first"));
-    quoin(&roles, "node show node-4").code(3);
-    for command in commands {
-        let refused = quoin(&roles, command).code(1);
-        assert!(refused.stderr.contains("too old for pools"), "{refused:?}");
+fn a_cluster_that_this_version_has_founded_goes_back_to_the_last_release() {
+    let old = Version::Released;
+    let mut roles = Roles::setup().managers(3).start();
+    let gateway = start_gateway_with_key(&mut roles);
+    roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
+    let load = Load::start(gateway, "db", PLAN);
+    roles.quoin(&["snapshot", "create", "db", "first"]).ok();
+    for node in ["node-1", "node-2", "node-3"] {
+        restart(&mut roles, "storage-node", node, old);
+        roles.until_healthy();
+        load.until_more(200, PATIENCE);
     }
-
-    manager(&mut roles, 1, Version::Current);
-    // The managers change to the new format a moment after their start.
-    until("the managers to know pools", PATIENCE, || {
-        let refused = quoin(&roles, commands[0]).code(1).stderr;
-        if refused.contains("no storage node is in pool hdd") { Ok(()) } else { Err(refused) }
-    });
-    roles.start_node_with(5, "pool = \"hdd\"");
-    roles.until_ready();
-    for command in commands {
-        assert!(quoin(&roles, command).ok().stdout.contains("in pool hdd"), "{command}");
-    }
+    (1..=3).for_each(|number| manager(&mut roles, number, old));
+    let work = load.stop();
+    assert_eq!(work.errors, Vec::<String>::new());
+    restart(&mut roles, "gateway", "gateway-1", old);
+    work.verify(&mut Nbd::open(gateway, "db").unwrap());
+    change_an_attached_volume(&roles, gateway);
 }

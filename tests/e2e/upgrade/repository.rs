@@ -102,11 +102,6 @@ fn image(fills: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_last_release_reads_what_this_version_has_backed_up_and_collects_none_of_it() {
-    share_with(Version::Released);
-}
-
-#[test]
 fn a_demotion_is_undone_after_a_later_backup_even_with_old_managers_or_an_old_mover() {
     for (managers, mover) in [(Version::Released, Version::Current), (Version::Current, Version::Released)] {
         let shared = Shared::create();
@@ -122,8 +117,9 @@ fn a_demotion_is_undone_after_a_later_backup_even_with_old_managers_or_an_old_mo
     }
 }
 
-pub(super) fn share_with(old: Version) {
-    let new = Version::Current;
+#[test]
+fn the_last_release_reads_what_this_version_has_backed_up_and_collects_none_of_it() {
+    let (old, new) = (Version::Released, Version::Current);
     let shared = Shared::create();
     let (roles, gateway) = shared.start_site(new);
     ask(&roles, new, "volume create original --size 1MiB");

@@ -8,10 +8,6 @@ use std::process::Command;
 /// A version of the program.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Version {
-    /// The last release without clones, encryption and identities.
-    V0_2,
-    /// The last release without shared volumes, and with the format 6 of the managers' state.
-    V0_3,
     /// The last release.
     Released,
     /// The one under test.
@@ -24,9 +20,7 @@ impl Version {
     /// A command for this version's `quoin`.
     pub fn quoin(self, arguments: &[&str]) -> Command {
         match self {
-            Self::V0_2 => released_quoin("b35ac35", arguments),
-            Self::V0_3 => released_quoin("4ea71646", arguments),
-            Self::Released => released_quoin("81f4ca6e", arguments),
+            Self::Released => released_quoin(arguments),
             Self::Current => quoin(arguments),
             Self::Beside(program) => without_settings(program.into(), arguments),
         }

@@ -1,9 +1,8 @@
-//! A cluster of 0.2.0 is upgraded and closed, loses a gateway, and gets a new CA, all while clients write.
+//! An open cluster is closed, loses a gateway, and gets a new CA, all while clients write.
 
+use super::*;
 use crate::PATIENCE;
-use crate::identity::*;
 use quoin_e2e::load::{Load, Plan, Record};
-use quoin_e2e::roles::Version;
 use quoin_e2e::{Cluster, Nbd, Roles};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -49,21 +48,10 @@ fn finish(clients: Load) {
 
 #[test]
 fn a_cluster_is_closed_and_gets_a_new_ca_while_clients_write() {
-    let mut roles = super::start_on_network();
+    let mut roles = Roles::setup().open().managers(3).on_network().start();
     let gateway = roles.start_gateway("gateway-1");
     command(&roles, "volume create db --size 16MiB").ok();
     let record = Record::default();
-    let clients = record.clients(gateway, "db", PLAN);
-
-    roles.version = Version::Current;
-    MANAGERS.iter().for_each(|name| restart(&mut roles, "cluster-manager", name));
-    for node in NODES {
-        restart(&mut roles, "storage-node", node);
-        roles.until_healthy();
-    }
-    // A gateway's restart ends its clients' connections.
-    finish(clients);
-    restart(&mut roles, "gateway", "gateway-1");
     let stolen = roles.start_gateway("gateway-2");
     let clients = record.clients(gateway, "db", PLAN);
     assert_eq!(roles.status()["security"], "open");
@@ -78,6 +66,7 @@ fn a_cluster_is_closed_and_gets_a_new_ca_while_clients_write() {
         join(&mut roles, "storage-node", node);
         roles.until_healthy();
     }
+    // A gateway's restart ends its clients' connections.
     finish(clients);
     join(&mut roles, "gateway", "gateway-1");
     let clients = record.clients(gateway, "db", PLAN);
