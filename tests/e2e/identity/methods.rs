@@ -249,6 +249,7 @@ fn the_earlier_holder_of_a_gateways_name_gets_no_more_views() {
             volume: "db".into(),
             gateway: "pod".into(),
             instance: vec![1; 16],
+            version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
         agent_client(present.clone()).attach(attach).await.unwrap();

@@ -34,6 +34,7 @@ mod remark;
 pub mod shared;
 mod stopping;
 pub mod usage;
+mod versions;
 pub mod view;
 pub mod watch;
 

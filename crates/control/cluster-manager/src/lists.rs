@@ -203,7 +203,8 @@ pub fn status(
         cluster_id: cluster_id(view.state),
         cluster_name: view.state.name(),
         pools: crate::view::pools::all(view.state, &nodes),
-        knows_pools: view.state.supports(quoin_cluster::Feature::Pools),
+        // Clients take a manager without this for one that is too old.
+        knows_pools: true,
         nodes,
         gateways: view.gateways(),
         movers: view.movers(),

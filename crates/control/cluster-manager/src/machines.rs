@@ -1,8 +1,8 @@
 //! Which processes share a machine, and what people call it.
 //!
 //! Storage nodes are grouped exactly as placement groups them. Another process belongs to the machine whose id it
-//! reports. That is not always enough: it may lack the setting that the nodes beside it have, be too old to report an
-//! id, or not have started since the last boot. Then its host name or address decides, if just one machine with storage
+//! reports. That is not always enough: it may lack the setting that the nodes beside it have, or not have started since
+//! the last boot. Then its host name or address decides, if just one machine with storage
 //! nodes has it. Where a doubt remains, [`Machines::may_stop_with`] assumes the worst.
 //!
 //! The status, maintenance, shutdowns, forecasts and gateways all ask here, and drills read the answer in the status.
@@ -282,7 +282,7 @@ mod tests {
     fn without_a_known_id_the_host_name_or_the_address_counts() {
         assert_eq!(place(&boot(9), "host-1", "manager.example").1, [1], "it has not started since the boot");
         assert_eq!(place(&boot(2), "host-2", "manager.example").1, [2], "only the node has the setting");
-        assert_eq!(place("", "", "192.0.2.3").1, [3], "an older version");
+        assert_eq!(place("", "", "192.0.2.3").1, [3], "it has not reported");
     }
 
     #[test]

@@ -32,7 +32,7 @@ use crate::view::{View, excluded::first_few};
 use causes::Causes;
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Outage;
-use quoin_cluster::{Feature, Format, Process, Volume};
+use quoin_cluster::{Process, Volume};
 use quoin_diagnosis::causes::alone;
 use quoin_types::{GatewayId, NodeId, VolumeId};
 use safety::Census;
@@ -215,7 +215,6 @@ fn of_all_else(view: &View<'_>, scope: Scope) -> Vec<Finding> {
     let topics = [
         ("outage", of_cluster(outage(view))),
         ("no storage nodes", of_cluster(no_nodes(view))),
-        ("upgrade", of_cluster(old_managers(view))),
         ("keys", keys::find(view)),
         ("slow disks", of_cluster(disks::slow(view))),
         ("filling disks", of_cluster(disks::filling(view))),
@@ -272,17 +271,6 @@ fn in_words(time: Duration) -> String {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds => format!("{} minutes", seconds.div_ceil(60)),
     }
-}
-
-/// Some commands are refused until all managers know them.
-fn old_managers(view: &View<'_>) -> Option<Problem> {
-    let missing = Feature::NAMED.iter().filter(|(feature, _)| !view.state.supports(*feature));
-    let names: Vec<&str> = missing.map(|(_, name)| *name).collect();
-    let text = format!(
-        "not all cluster managers are upgraded: until they are, newer features are unavailable, such as {}",
-        names.join(", ")
-    );
-    (view.state.format() < Format::NEWEST).then_some((Rank::Notable, text.into()))
 }
 
 /// Without this, a cluster that can store nothing would have nothing wrong with it.

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 /// The key of each label that the storage nodes must have follows this.
 const ON: &str = "on.";
-/// Not among those, because older managers would refuse to restore a volume with such a label.
+/// The zones have a key of their own.
 const ZONES: &str = "zones";
 
 /// Leaves out the optional settings that are not set.

@@ -115,7 +115,6 @@ impl View<'_> {
         if let (Some(attachment), Some(stored)) = (&mut message.attachment, &volume.attachment) {
             self.fill_attachment(attachment, stored, report);
             attachment.available |= message.continues_on_demand;
-            attachment.ignores_limits = self.ignoring_limits(volume).is_some();
         }
         message
     }
@@ -192,12 +191,6 @@ impl View<'_> {
                 .gateways()
                 .get(gateway)
                 .map_or(!self.state.stranded().contains_key(gateway), |report| !report.left)
-    }
-
-    /// The gateway that serves a volume with limits, if it is too old to enforce them.
-    pub(crate) fn ignoring_limits<'a>(&self, volume: &'a Volume) -> Option<&'a GatewayId> {
-        let gateway = &volume.serving().filter(|_| volume.settings.limits.any())?.gateway;
-        self.live.gateways().get(gateway).is_some_and(|report| !report.knows_limits).then_some(gateway)
     }
 
     fn fill_attachment(
@@ -292,7 +285,7 @@ impl View<'_> {
             last_heartbeat_age_ms: millis(silence),
             version: node.version.clone(),
             damaged_extents: report.map_or(0, |report| report.damaged_extents),
-            disk_record: self.live.disk_record(node),
+            disk_record: Some(self.live.disk_record(node)),
             machine: node.machine().to_owned(),
             filesystem_full: report.is_some_and(|report| report.filesystem_full),
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),

@@ -3,7 +3,6 @@
 
 use crate::view::{cluster_id, gateway_volume, node_addresses, nodes_of, stored_volume};
 use quoin_api::v1;
-use quoin_cluster::Format;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{Node, State, Volume};
 use quoin_types::{DiskId, GatewayId, NodeId, VolumeId};
@@ -91,23 +90,17 @@ pub struct GatewayWatch {
     used: UsedNodes,
     /// The nodes whose addresses the gateway has, with their revisions.
     nodes: Vec<(NodeId, u64)>,
-    /// The state's format at the last message.
-    format: Format,
 }
 
 impl GatewayWatch {
     /// A stream that has sent nothing yet.
     pub fn new(gateway: GatewayId, takes_differences: bool) -> Self {
         let (sent, used) = (Sent::new(takes_differences), UsedNodes::default());
-        Self { gateway, sent, used, nodes: Vec::new(), format: Format::default() }
+        Self { gateway, sent, used, nodes: Vec::new() }
     }
 
     /// The next message, if there is news. Finding that there is none is cheap.
     pub fn next(&mut self, state: &State) -> Option<v1::GatewayView> {
-        // An upgrade brings the naming, although none of the gateway's volumes changes.
-        if std::mem::replace(&mut self.format, state.format()) != self.format {
-            self.sent.revision = None;
-        }
         let present = state.volumes_watched_by(&self.gateway).map(|volume| (volume.id, volume.revision));
         let (volumes, mut difference) =
             self.sent.next(state, state.gateway_revision(&self.gateway), present)?;

@@ -86,25 +86,6 @@ pub enum Task {
 }
 
 impl Task {
-    /// What a mover must know to do it.
-    pub fn kind(&self) -> v1::BackupTaskKind {
-        match self {
-            Self::Pin(task) if task.terms.is_some_and(|terms| terms.no_pin) => v1::BackupTaskKind::WithoutPin,
-            Self::Pin(_) => v1::BackupTaskKind::Pin,
-            Self::Unpin(_) => v1::BackupTaskKind::Unpin,
-            Self::Announce(_) => v1::BackupTaskKind::Announce,
-            Self::BackUp { withdrawal: Some(_), .. } => v1::BackupTaskKind::Withdrawal,
-            Self::BackUp { .. } => v1::BackupTaskKind::BackUp,
-            Self::Delete { .. } => v1::BackupTaskKind::Delete,
-            Self::Prune { .. } => v1::BackupTaskKind::Prune,
-            Self::Expire { .. } => v1::BackupTaskKind::Expire,
-            Self::Collect => v1::BackupTaskKind::Collect,
-            Self::Check { .. } => v1::BackupTaskKind::Check,
-            Self::DeleteSeries { .. } => v1::BackupTaskKind::DeleteSeries,
-            Self::Repair => v1::BackupTaskKind::Repair,
-        }
-    }
-
     /// Whether it only writes or removes a pin or a notice. That leaves the heads alone, so it waits for no other job.
     pub fn is_about_pin(&self) -> bool {
         matches!(self, Self::Pin(_) | Self::Unpin(_) | Self::Announce(_))

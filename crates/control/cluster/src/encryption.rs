@@ -58,9 +58,4 @@ impl State {
             Err(Refusal::KeyNameTaken { key: key.name().to_string(), volume: volume.name.clone() })
         })
     }
-
-    /// Whether any volume is encrypted. This looks at all of them.
-    pub fn has_encrypted_volumes(&self) -> bool {
-        self.volumes.values().any(|volume| volume.is_encrypted() && !volume.deleting)
-    }
 }

@@ -1,5 +1,5 @@
 //! What has happened to storage nodes, gateways, volumes and managers, for people. The commands that change something
-//! record it here, so all managers have the same list. Even a new text therefore needs a [`Feature`].
+//! record it here, so all managers have the same list. Even a new text therefore needs a `Feature`.
 
 use crate::format::Feature;
 use crate::state::State;
@@ -126,7 +126,7 @@ impl State {
         &self.events
     }
 
-    /// The time of the command that is being applied. Older managers do not keep it.
+    /// The time of the command that is being applied. Format 4 does not keep it.
     pub(crate) fn unix_ms(&self) -> u64 {
         if self.supports(Feature::Events) { self.events.unix_ms } else { 0 }
     }
@@ -139,7 +139,7 @@ impl State {
         result
     }
 
-    /// Records an event. Older managers do not keep any.
+    /// Records an event. Format 4 keeps none.
     pub(crate) fn record(&mut self, kind: &str, subject: &str, text: String) {
         if !self.supports(Feature::Events) {
             return;

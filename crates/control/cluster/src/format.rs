@@ -1,7 +1,8 @@
 //! The formats of the state, and what each one added.
 //!
 //! All managers must apply the same log to the same effect. So a new command, a new field, and any change to what a
-//! command does stay unused until every manager knows them and the leader has raised the state's format.
+//! command does stay unused until every manager knows them and the leader has raised the state's format. Formats
+//! before [`Format::BASE`] only occur in stored states, and while their logs are replayed.
 
 use crate::access::Access;
 use crate::state::State;
@@ -24,6 +25,9 @@ pub enum Format {
 }
 
 impl Format {
+    /// The format that every manager which may take part knows. A cluster begins in it, and a leader raises an older
+    /// state to it before it does anything else.
+    pub const BASE: Self = Self::V8;
     /// The newest format that this version knows.
     pub const NEWEST: Self = Self::V8;
 
@@ -33,21 +37,19 @@ impl Format {
     }
 }
 
-/// Each line has a feature, the format that added it, and its name in `quoin status` if users would miss it.
+/// Each line has a feature, and the format that added it.
 macro_rules! features {
-    ($($(#[$doc:meta])* $feature:ident = $format:ident $(, $name:literal)?;)*) => {
-        /// Behaviour that depends on the format. Which commands may be proposed follows from [`Command::needs`](crate::Command::needs).
+    ($($(#[$doc:meta])* $feature:ident = $format:ident;)*) => {
+        /// A change to what commands do, or to how the state is stored. An old log is replayed without it.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        pub enum Feature {
+        pub(crate) enum Feature {
             $($(#[$doc])* $feature,)*
         }
 
         impl Feature {
-            /// The features that users would miss, with their names.
-            pub const NAMED: &[(Self, &str)] = &[$($((Self::$feature, $name),)?)*];
 
             /// The format that added it.
-            pub const fn since(self) -> Format {
+            const fn since(self) -> Format {
                 match self {
                     $(Self::$feature => Format::$format,)*
                 }
@@ -58,51 +60,21 @@ macro_rules! features {
 
 features! {
     /// Managers are known by their data directories, greet each other, and can be added and removed.
-    Directories = V5, "changing managers";
+    Directories = V5;
     /// Each volume is stored as a record of its own.
     VolumeRecords = V5;
     /// Events, times of creation, and the reasons for copies are recorded.
-    Events = V5, "events";
+    Events = V5;
     /// The machines of storage nodes are recorded, and placement spreads copies over them.
-    Machines = V5, "announced maintenance";
-    /// The hosts of all roles are recorded.
-    Hosts = V7;
-    /// Volumes have names for iSCSI.
-    Iscsi = V5, "iSCSI";
-    /// Gateways may pack their reports.
-    PackedReports = V5;
+    Machines = V5;
     /// Copies that have lost their vote are kept until others have replaced them, and can be salvaged.
-    OutdatedCopies = V6, "salvaging";
+    OutdatedCopies = V6;
     /// A storage node may come back with an empty disk, and copies that nobody has written to may move.
-    Refill = V6, "refilling disks";
-    /// Policies take snapshots on a schedule.
-    Policies = V6, "policies";
-    /// Placement knows how many copies a storage node can hold.
-    ReplicaLimits = V6;
-    /// A snapshot records the size that its volume had when it was taken.
-    SnapshotSizes = V6;
+    Refill = V6;
     /// Events also cover faults, gateways, leaders, recoveries, snapshots and moves. Some texts are reworded.
     MoreEvents = V6;
-    /// Managers name their history in every answer.
-    NamedHistories = V6;
-    /// Volumes can have a source, and snapshots record what a clone of them begins with.
-    Sources = V6, "clones, rollbacks";
-    /// A snapshot records whether its filesystem was frozen.
-    Freezes = V7;
-    /// Volumes can be encrypted.
-    Encryption = V6, "encryption";
-    /// Movers get jobs in repositories of backups.
-    Backups = V6, "backups";
     /// Clones and restored volumes record where their data has come from.
     Ancestors = V7;
-    /// A steward that is being relieved stays if new work has come meanwhile.
-    ConditionalRelief = V6;
-    /// Storage nodes are told when to raise the format of their disks to 3.
-    DiskFormat3 = V6;
-    /// The state can have a CA, members and join tokens.
-    Identities = V6, "identities";
-    /// Events say who has asked for them.
-    Actors = V7;
     /// Whoever calls with a valid certificate is put on record, and a gateway can be revoked as it is forgotten.
     MemberRecords = V7;
     /// The standbys of a group keep the snapshots of an instant that they share.
@@ -111,36 +83,18 @@ features! {
     RetakenSnapshots = V7;
     /// A guarded volume stays guarded when it is retained.
     RetainedGuards = V7;
-    /// Volumes can be shared.
-    Sharing = V7, "shared volumes";
     /// A guarded volume can be renamed, unless it is published or belongs to the CSI driver.
     GuardedRenames = V7;
-    /// The cluster can be given a name.
-    ClusterName = V7;
-    /// The leader may open a reserve of snapshots for backups and rollbacks.
-    SnapshotReserve = V7, "the reserve of snapshots";
     /// The record of a series says when its volume was deleted.
-    Expiry = V7, "`--keep-deleted`";
-    /// The copies of volumes are compared.
-    Comparisons = V8, "comparing copies";
+    Expiry = V7;
     /// New segments begin with fewer copies while machines are away, and copies are moved apart afterwards.
-    Outages = V8, "creating volumes while a machine is down";
+    Outages = V8;
     /// Disks may record lost blocks, and a copy that may have those is kept when it is replaced.
     LostBlocks = V8;
-    /// The state records how far segments have durably come.
-    Reached = V8;
-    /// The state records which gateways were stopped with clients.
-    StrandedClients = V8;
     /// The clones of a volume that does not change share one hidden snapshot.
     CommonSources = V8;
-    /// Each disk has a record of its damage and I/O errors.
-    DiskRecords = V8;
-    /// A maintenance can have an owner.
-    MaintenanceOwners = V8;
     /// Storage nodes can be in pools, and the placement of a volume can be changed.
-    Pools = V8, "pools";
-    /// A volume can keep to some zones.
-    Zones = V8;
+    Pools = V8;
     /// A restore starts the time again after which the backups of the others of its group expire.
     GroupExpiry = V8;
     /// The gateways that Kubernetes has confirmed are forgotten long after they have gone.
@@ -173,8 +127,13 @@ impl State {
         }
     }
 
+    /// Whether a leader may serve from this state. If not, it has to raise it first.
+    pub fn is_raised(&self) -> bool {
+        self.format >= Format::BASE && self.has_snapshot_reserve
+    }
+
     /// Whether every manager knows a feature.
-    pub fn supports(&self, feature: Feature) -> bool {
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
         self.format >= feature.since()
     }
 }
@@ -182,11 +141,6 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn status_can_name_a_feature_that_waits_for_the_newest_format() {
-        assert!(Feature::NAMED.iter().any(|(feature, _)| feature.since() == Format::NEWEST));
-    }
 
     #[test]
     fn every_format_from_the_first_release_to_the_newest_has_its_number() {

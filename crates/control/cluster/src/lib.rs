@@ -58,7 +58,8 @@ pub use commands::{
 };
 pub use disk_record::DiskRecord;
 pub use encryption::Rekeying;
-pub use format::{Feature, Format};
+pub(crate) use format::Feature;
+pub use format::Format;
 pub use group::{Group, GroupStage};
 pub use health::{Absence, Cause, ClusterTime, Health, HealthChange};
 pub use hosts::{Host, HostRecord, Process};

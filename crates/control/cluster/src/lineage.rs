@@ -200,11 +200,6 @@ impl State {
         !snapshot.incomplete && self.is_whole(snapshot.source)
     }
 
-    /// Whether any volume or snapshot has a source, or is about to get one.
-    pub fn has_sources(&self) -> bool {
-        !self.index.needs.is_empty()
-    }
-
     /// The volumes that need a snapshot, for themselves or for their own snapshots.
     pub fn dependents(&self, snapshot: SnapshotId) -> impl Iterator<Item = &Volume> {
         let needs = self.index.needs.range((snapshot, VolumeId(0))..=(snapshot, VolumeId(u64::MAX)));

@@ -29,15 +29,16 @@ impl Manager {
 }
 
 impl State {
-    /// The first state of a new cluster. The first managers' member ids are their numbers. They may run different
-    /// versions, so the first leader raises the format.
+    /// The first state of a new cluster. The first managers' member ids are their numbers. Some of them may not
+    /// know the newest format, so it begins in [`Format::BASE`].
     pub fn found(
         cluster_id: ClusterId,
         history: HistoryId,
         managers: BTreeMap<u64, Manager>,
         naming: Naming,
     ) -> Self {
-        let mut state = Self { format: Format::V5, revision: 1, naming, ..Self::default() };
+        let mut state =
+            Self { format: Format::BASE, has_snapshot_reserve: true, revision: 1, naming, ..Self::default() };
         state.cluster_id = Some(cluster_id);
         state.history = Some(history);
         state.counters.manager = managers.keys().max().copied().unwrap_or_default();

@@ -1,7 +1,6 @@
 //! How a cluster names its volumes for iSCSI initiators. Hosts find their disks by these names, so no command changes
 //! them.
 
-use crate::format::Feature;
 use crate::state::State;
 use quoin_api::v1;
 use quoin_types::hex;
@@ -42,9 +41,9 @@ impl State {
         &self.naming
     }
 
-    /// The naming in use; `None` until all managers know iSCSI.
+    /// The naming in use; `None` outside of a cluster.
     pub fn naming(&self) -> Option<v1::Naming> {
-        let cluster = self.cluster_id.filter(|_| self.supports(Feature::Iscsi))?;
+        let cluster = self.cluster_id?;
         // Every cluster has a volume number 1, and a host may use several clusters.
         let default = || format!("iqn.2026-12.io.quoin.{}", hex::encode(&cluster.0[..4]));
         Some(v1::Naming {

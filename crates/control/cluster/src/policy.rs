@@ -4,7 +4,7 @@
 pub mod terms;
 
 use crate::codec::{Codec, CodecError, codec};
-use crate::{Format, Labels, Refusal, Snapshot, Volume, rules};
+use crate::{Labels, Refusal, Snapshot, Volume, rules};
 use quoin_api::v1;
 use quoin_types::SnapshotId;
 
@@ -127,11 +127,6 @@ impl Policy {
             _ if labels.contains_key(rules::TEMPORARY_LABEL) => false,
             _ => self.prefix.as_ref().is_some_and(|prefix| volume.starts_with(prefix)),
         }
-    }
-
-    /// The oldest format that has all its terms. Older managers drop the others from a request without a word.
-    pub fn needs(&self) -> Format {
-        if self.first_after_seconds.or(self.keep_deleted_seconds).is_some() { Format::V7 } else { Format::V6 }
     }
 
     /// Refuses a policy that cannot be followed.

@@ -8,7 +8,6 @@ use crate::format::Format;
 use crate::managers::Manager;
 use crate::state::State;
 use quoin_api::v1;
-use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{Epoch, HistoryId, ReplicaId};
 
 /// More ids and epochs than the survivor can have missed.
@@ -67,9 +66,7 @@ impl State {
                 volume.content = Content::Unknown;
             }
         }
-        // E8: catalogs do not say whether the reserve was open, but new disks must be able to hold what is there.
-        self.has_snapshot_reserve |=
-            self.volumes.values().any(|volume| volume.snapshots.len() > SNAPSHOTS_MAX);
+        self.has_snapshot_reserve = true;
         // The survivor is the only manager, so all managers know what it knows.
         self.raise_format(Format::NEWEST);
         self.history = Some(history);

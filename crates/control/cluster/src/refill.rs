@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::volume::Volume;
 
 impl State {
-    /// Whether an operator has declared a node's disk lost, and all managers can refill another one. Without that order, an
+    /// Whether an operator has declared a node's disk lost. Without that order, an
     /// empty directory may only be a disk that was not mounted.
     pub fn awaits_new_disk(&self, node: &Node) -> bool {
         self.supports(Feature::Refill) && node.is_drained()

@@ -116,9 +116,6 @@ refusals! {
     Shared(volume: String, consequence: &'static str) = Precondition, "shared",
         "volume `{volume}` is shared, so {consequence}",
         "use a volume that is not shared; `quoin volume create NEW --from VOLUME` makes one with the same contents";
-    GatewayLacksTurns(gateway: GatewayId) = Precondition, "gateway_too_old",
-        "gateway {gateway} runs an older version, which cannot serve shared volumes",
-        "upgrade it";
     Guarded(volume: String) = Precondition, "guarded",
         "volume `{volume}` is guarded, so it cannot be handed over",
         "unpublish it, and publish it to the other gateway";
@@ -292,7 +289,7 @@ refusals! {
         "delete snapshots that you no longer need";
     SnapshotReserveClosed(volume: String) = Precondition, "too_many_snapshots",
         "volume `{volume}` has the maximum number of snapshots, and the reserve for backups and rollbacks is not open yet",
-        "delete a snapshot; the reserve opens by itself once all managers and storage nodes are online with version 0.4.0 or later";
+        "delete a snapshot";
     SnapshotEnded = Precondition, "snapshot_ended",
         "the snapshot was cancelled because the volume's attachment ended",
         "take it again";
@@ -354,9 +351,6 @@ refusals! {
     KeyNameTaken { key: String, volume: String } = Precondition, "key_name_taken",
         "this is not the key `{key}` that volume `{volume}` was encrypted with",
         "copy the same file to all gateways; a new key needs a new name";
-    GatewayLacksEncryption(gateway: GatewayId) = Precondition, "gateway_too_old",
-        "gateway {gateway} runs an older version, which cannot serve encrypted volumes",
-        "upgrade it, or use another gateway";
     HasRegistrations(volume: String) = Precondition, "has_registrations",
         "iSCSI initiators are registered with volume `{volume}`",
         "stop their hosts, then run `quoin volume clear-reservations`";

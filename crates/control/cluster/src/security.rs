@@ -4,7 +4,7 @@
 
 use crate::codec::{Codec, CodecError};
 use crate::commands::check_principal;
-use crate::{Feature, Format, Refusal, State};
+use crate::{Feature, Refusal, State};
 use quoin_api::v1;
 use quoin_types::identity::{Principal, Role};
 use std::collections::BTreeMap;
@@ -199,9 +199,8 @@ impl State {
         })
     }
 
-    /// Makes a cluster that was just [founded](State::found) secure. Its managers all have a CA, so they know this format.
+    /// Makes a cluster that was just [founded](State::found) secure.
     pub fn secured_by(mut self, authority: v1::Authority) -> Self {
-        self.format = Format::V6;
         let signer = authority.id.clone();
         self.security.trust =
             v1::Trust { authorities: vec![authority], signer, required: true, ..Default::default() };

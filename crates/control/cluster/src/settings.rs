@@ -4,7 +4,7 @@
 //! accepted at creation, stored, shown, sent to gateways and storage nodes, and restored by a rebuild.
 
 use crate::codec::{Codec, CodecError};
-use crate::{Feature, Format, Labels, Placement, Refusal, rules};
+use crate::{Labels, Placement, Refusal, rules};
 use quoin_api::v1;
 use quoin_types::{Durability, IoLimits, WrappedKey, quorum};
 
@@ -73,30 +73,6 @@ impl VolumeSettings {
         rules::check_labels(labels)?;
         rules::check_limits(*limits)?;
         rules::check_min_replicas(*min_replicas, *replicas)
-    }
-
-    /// The oldest format that can store these settings.
-    pub(crate) fn needs(&self) -> Format {
-        let Self {
-            replicas: _,
-            min_replicas: _,
-            durability: _,
-            placement,
-            labels,
-            limits,
-            wrapped_key,
-            shared,
-        } = self;
-        if placement.zones().is_some() {
-            return Feature::Zones.since();
-        }
-        if *shared {
-            return Format::V7;
-        }
-        if *limits != IoLimits::default() || wrapped_key.is_some() {
-            return Format::V6;
-        }
-        if *placement == Placement::default() && labels.is_empty() { Format::V4 } else { Format::V5 }
     }
 }
 

@@ -3,7 +3,6 @@
 use crate::callers::Asker;
 use crate::route::{Api, unavailable};
 use quoin_api::v1;
-use quoin_cluster::Feature;
 use quoin_cluster_manager::shared::{ABANDONED, ABANDONED_HINT};
 use quoin_rpc::headers::{self, ANSWERER, HISTORY};
 use std::convert::Infallible;
@@ -59,22 +58,19 @@ where
                 None => unavailable("history_abandoned", ABANDONED, ABANDONED_HINT).into_http(),
             };
             // A forwarded answer has the leader's header.
-            if !response.headers().contains_key(ANSWERER)
-                && let Some(answerer) = answerer(&api)
-            {
-                headers::put(response.headers_mut(), ANSWERER, &answerer);
+            if !response.headers().contains_key(ANSWERER) {
+                headers::put(response.headers_mut(), ANSWERER, &answerer(&api));
             }
             Ok(response)
         })
     }
 }
 
-fn answerer(api: &Api) -> Option<v1::Answerer> {
+fn answerer(api: &Api) -> v1::Answerer {
     // A follower's list of members may be behind.
     let leads = api.leads();
     let state = api.shared.state();
     let addresses = state.managers().values().map(|manager| &manager.address);
     let members = addresses.filter(|address| leads && !address.is_empty()).cloned().collect();
-    // Before this format, some managers cannot name their history, so clients must not come to expect it.
-    state.supports(Feature::NamedHistories).then(|| v1::Answerer { history: state.ranked_history(), members })
+    v1::Answerer { history: state.ranked_history(), members }
 }

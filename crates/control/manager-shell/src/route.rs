@@ -113,7 +113,7 @@ impl Api {
     /// Whether this member leads an initialised cluster.
     pub(crate) fn leads(&self) -> bool {
         let leading = self.shared.leadership.borrow().leading && !self.ended.is_cancelled();
-        leading && self.shared.state().cluster_id().is_some()
+        leading && self.shared.state().is_raised()
     }
 
     /// Asks the leader. `None` if it did not answer, or lost leadership on the way.

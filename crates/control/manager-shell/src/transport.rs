@@ -24,7 +24,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 const QUEUE_MAX: usize = 1024;
 /// How many messages may be between the queue and the socket.
 const STREAM_MAX: usize = 16;
-/// The largest message that is accepted. Older managers send a snapshot as one message.
+/// The largest message that is accepted.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A snapshot is sent in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
@@ -130,7 +130,10 @@ impl Carrier {
                 let mut client = RaftClient::new(channel);
                 match tokio::time::timeout(GREETING_TIMEOUT, client.greet(*greeting)).await {
                     Ok(Ok(answer)) => Greeted::Answer(Box::new(answer.into_inner())),
-                    Ok(Err(status)) if status.code() == Code::Unimplemented => Greeted::Older,
+                    // The first release does not greet. An answer without a version gets it refused like the others.
+                    Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                        Greeted::Answer(Box::default())
+                    }
                     Ok(Err(status)) => {
                         self.note_distrust(&address, status);
                         Greeted::Silent
@@ -180,25 +183,19 @@ impl Carrier {
     }
 }
 
-/// Sends a snapshot in pieces, or as a whole to a manager that knows no other way.
+/// Sends a snapshot in pieces.
 async fn send_snapshot(
     channel: Channel,
     mut envelope: v1::RaftEnvelope,
 ) -> Result<Response<v1::RaftAck>, Status> {
     let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let message = Arc::new(std::mem::take(&mut envelope.message));
-    let (whole, head) =
-        (message.clone(), v1::RaftEnvelope { message_bytes: message.len() as u64, ..envelope.clone() });
+    let whole = std::mem::take(&mut envelope.message);
+    let head = v1::RaftEnvelope { message_bytes: whole.len() as u64, ..envelope };
     let pieces = (0..whole.len()).step_by(PIECE_BYTES).map(move |at| v1::RaftEnvelope {
         message: whole[at..whole.len().min(at + PIECE_BYTES)].to_vec(),
         ..head.clone()
     });
-    match client.install_pieces(tokio_stream::iter(pieces)).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            client.install(v1::RaftEnvelope { message: Arc::unwrap_or_clone(message), ..envelope }).await
-        }
-        sent => sent,
-    }
+    client.install_pieces(tokio_stream::iter(pieces)).await
 }
 
 /// Opens one stream and feeds it until it breaks. Returns how many messages were sent beyond those that only filled the

@@ -55,7 +55,7 @@ fn others(api: &Api) -> Vec<String> {
     members.filter_map(|member| address_of(*member, &state, &api.peers)).collect()
 }
 
-/// `None` if that manager is down, or too old to have samples.
+/// `None` if that manager is down.
 async fn fetch(api: &Api, address: &str, last: Duration) -> Option<Usage> {
     let mut client = cluster_client(api.channels.to(address)?);
     let request = GetUsageRequest { last_ms: last.as_millis() as u64, as_sampled: true };

@@ -32,7 +32,7 @@ impl From<v1::IoLimits> for IoLimits {
 }
 
 impl v1::IoLimits {
-    /// The message for these limits. The default is left out, so that older managers meet no unknown field.
+    /// The message for these limits. The default is left out, as in all stored states.
     pub fn of(limits: IoLimits) -> Option<Self> {
         let IoLimits { iops, bytes_per_second, burst_ms } = limits;
         (limits != IoLimits::default()).then_some(Self { iops, bytes_per_second, burst_ms })
@@ -67,6 +67,7 @@ impl v1::LocateRequest {
     /// Asks for whichever snapshot has these names now. The caller must heed the answer's `wrapped_key`.
     pub fn by_names(volume: &str, snapshot: &str) -> Self {
         let (volume, snapshot) = (volume.to_owned(), snapshot.to_owned());
+        // Managers of version 0.5.0 locate no encrypted snapshot without `knows_encryption`.
         Self { volume, snapshot, knows_encryption: true, ..Self::default() }
     }
 

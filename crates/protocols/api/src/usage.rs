@@ -58,9 +58,7 @@ impl Node {
 
     /// Its `used_bytes`, unless that is only 0 because it has not reported to this leader.
     pub fn reported_used_bytes(&self) -> Option<u64> {
-        // Older managers send no `free_bytes`, but they explain every node from which they have no report.
-        let has_reported = self.free_bytes.is_some() || self.used_bytes > 0 || self.detail.is_empty();
-        has_reported.then_some(self.used_bytes)
+        self.free_bytes.map(|_| self.used_bytes)
     }
 }
 
@@ -69,13 +67,13 @@ impl ClusterSpace {
     pub fn of<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Self {
         let mut all = Self::default();
         for node in nodes {
-            let Some(used) = node.reported_used_bytes().filter(|_| node.health() == NodeHealth::Online)
-            else {
+            let Some(free) = node.free_bytes.filter(|_| node.health() == NodeHealth::Online) else {
                 all.offline_bytes = all.offline_bytes.saturating_add(node.capacity_bytes);
                 continue;
             };
+            let used = node.used_bytes;
             let unused = node.capacity_bytes.saturating_sub(used);
-            let free = node.free_bytes.unwrap_or(unused).min(unused);
+            let free = free.min(unused);
             all.used_bytes = all.used_bytes.saturating_add(used);
             all.free_bytes = all.free_bytes.saturating_add(free);
             all.reserved_bytes = all.reserved_bytes.saturating_add(unused - free);
@@ -113,7 +111,6 @@ mod tests {
     #[test]
     fn only_what_writes_can_take_is_free() {
         assert_eq!(parts(NodeHealth::Online, 10, Some(85), ""), [10, 85, 5, 0]);
-        assert_eq!(parts(NodeHealth::Online, 0, None, ""), [0, 100, 0, 0], "from an older manager");
         assert_eq!(parts(NodeHealth::Online, 0, None, "has not reported yet"), [0, 0, 0, 100]);
         assert_eq!(parts(NodeHealth::Unreachable, 10, Some(85), "is silent"), [0, 0, 0, 100]);
         assert_eq!(parts(NodeHealth::Online, 200, Some(u64::MAX), ""), [200, 0, 0, 0]);

@@ -79,6 +79,7 @@ pub(crate) fn a_node(id: u64) -> v1::Node {
         health: v1::NodeHealth::Online.into(),
         capacity_bytes: 10 << 30,
         used_bytes: 1 << 30,
+        free_bytes: Some(9 << 30),
         replicas: 1,
         ..v1::Node::default()
     }

@@ -32,8 +32,6 @@ pub struct Gateway {
     pub is_idle: bool,
     /// Whether it reports as soon as it has a new view, instead of with its next heartbeat.
     pub is_prompt: bool,
-    /// Whether it is new enough to enforce limits.
-    pub knows_limits: bool,
     /// For how long limits have held back each of its volumes, and still do.
     pub held_back_ms: u64,
     /// The age of the oldest request of each of its volumes.
@@ -123,7 +121,6 @@ impl Gateway {
             life: Life::Running,
             is_idle: false,
             is_prompt: false,
-            knows_limits: true,
             held_back_ms: 0,
             waiting_ms: 0,
             load: v1::Load::default(),
@@ -147,13 +144,8 @@ impl Gateway {
                 gateway,
                 instance,
                 machine,
-                knows_publications: true,
-                knows_groups: true,
-                knows_turns: true,
-                knows_comparisons: true,
+                version: crate::VERSION.to_owned(),
                 probes: true,
-                knows_sources: true,
-                knows_encryption: true,
                 seen: Some(v1::Seen::default()),
                 ..Default::default()
             },
@@ -198,16 +190,9 @@ impl Gateway {
             gateway,
             instance,
             take_over: true,
-            knows_turns: self.heartbeat.knows_turns,
-            knows_sources: self.heartbeat.knows_sources,
-            knows_encryption: self.heartbeat.knows_encryption,
+            version: crate::VERSION.to_owned(),
             ..Default::default()
         })
-    }
-
-    /// From now on it reports as a version that knows no groups of snapshots, or as one that does.
-    pub fn set_knows_groups(&mut self, knows_groups: bool) {
-        self.heartbeat.knows_groups = knows_groups;
     }
 
     /// From now on it says that it runs there.
@@ -222,30 +207,16 @@ impl Gateway {
         self.heartbeat.host.clone_from(&self.heartbeat.machine);
     }
 
-    /// From now on it speaks as a version that knows no sources, or as one that does.
-    pub fn set_knows_sources(&mut self, knows_sources: bool) {
-        self.heartbeat.knows_sources = knows_sources;
-    }
-
-    /// The same for shared volumes.
-    pub fn set_knows_turns(&mut self, knows_turns: bool) {
-        self.heartbeat.knows_turns = knows_turns;
-    }
-
-    /// The same for encryption.
-    pub fn set_knows_encryption(&mut self, knows_encryption: bool) {
-        self.heartbeat.knows_encryption = knows_encryption;
-    }
-
-    /// From now on it reports as a version that does not say which views and replies it has received.
-    pub fn stop_confirming(&mut self) {
-        self.heartbeat.seen = None;
+    /// From now on it names this version in its heartbeats.
+    pub fn set_version(&mut self, version: &str) {
+        version.clone_into(&mut self.heartbeat.version);
     }
 
     /// The request that it makes when an initiator logs in.
     pub fn log_in(&self, volume_id: u64, take_over_epoch: Option<u64>) -> Request {
         let (gateway, instance) = (self.heartbeat.gateway.clone(), self.heartbeat.instance.clone());
         Request::Attach(v1::AttachRequest {
+            version: crate::VERSION.to_owned(),
             volume_id,
             gateway,
             instance,
@@ -328,7 +299,6 @@ impl Gateway {
             .iter_mut()
             .map(|(id, served)| served.report(*id, &self.obstacles, self.layout.copy_time, now))
             .collect();
-        self.heartbeat.knows_limits = self.knows_limits;
         self.heartbeat.load = Some(self.load);
         for report in &mut self.heartbeat.attachments {
             (report.held_back_ms, report.at_limit) = (self.held_back_ms, self.held_back_ms > 0);

@@ -55,6 +55,7 @@ impl Layout {
             zone: format!("zone-{}", (number - 1) % self.zones + 1),
             capacity_bytes: self.capacity_bytes,
             machine: format!("machine-{number}"),
+            version: crate::VERSION.to_owned(),
             ..RegisterNode::default()
         }
     }
@@ -67,7 +68,7 @@ impl Layout {
             .expect("an empty directory");
     }
 
-    /// The state of three managers that are not upgraded to format 5 yet.
+    /// The state of three managers of the first release, in format 4.
     pub fn older_state(&self) -> State {
         let (mut state, managers) = (State::default(), crate::network::peers(3));
         apply(&mut state, &Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers }))
@@ -79,7 +80,7 @@ impl Layout {
     fn fill(&self, mut state: State) -> State {
         for number in 1..=self.nodes {
             let mut node = self.node(number);
-            if !state.supports(quoin_cluster::Feature::Machines) {
+            if state.format() == quoin_cluster::Format::V4 {
                 node.machine.clear();
             }
             apply(&mut state, &Command::RegisterNode(node)).expect("a new node");

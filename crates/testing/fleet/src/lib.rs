@@ -34,6 +34,8 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::Duration;
 
+/// The version that all roles name.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// One step of the simulation, and one tick of the managers.
 const STEP: Duration = Duration::from_millis(100);
 /// The steps from one heartbeat to the next. Each step has the heartbeats of other processes.

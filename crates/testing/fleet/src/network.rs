@@ -79,8 +79,8 @@ pub struct Network {
     pub cut_until: BTreeMap<(u64, u64), Moment>,
     /// The machines that nothing reaches or leaves, not even an error.
     pub(crate) silent: BTreeSet<u64>,
-    /// The machines whose managers look like the first release to the others: they do not greet.
-    pub older: BTreeSet<u64>,
+    /// The versions that managers name from their next start on, if not this one.
+    pub versions: BTreeMap<u64, &'static str>,
     /// The source of all chance.
     pub random: Random,
     /// A hash of all Raft messages that have arrived.
@@ -107,7 +107,7 @@ impl Network {
             faults: Faults::default(),
             cut_until: BTreeMap::new(),
             silent: BTreeSet::new(),
-            older: BTreeSet::new(),
+            versions: BTreeMap::new(),
             random: Random::new(seed),
             hosts: BTreeMap::new(),
             trace: 0,
@@ -134,7 +134,7 @@ impl Network {
             naming: Default::default(),
             cluster_name: None,
             wall_clock: || WALL_CLOCK.get(),
-            version: String::new(),
+            version: self.versions.get(&number).copied().unwrap_or(crate::VERSION).to_owned(),
         }
     }
 
@@ -223,7 +223,6 @@ impl Network {
         let is_silent = self.silent.contains(&from) || self.silent.contains(&to);
         let arrives =
             !is_cut && !is_silent && !self.random.one_in(self.faults.loss) && self.members.contains_key(&to);
-        let has_older = self.older.contains(&from) || self.older.contains(&to);
         match parcel {
             Parcel::Greeted(address, greeted) => {
                 let greeted = if arrives { greeted } else { Greeted::Silent };
@@ -232,15 +231,11 @@ impl Network {
             Parcel::Message(OutboundMessage::Greeting { address, greeting }) => {
                 let greeted = match self.members.get_mut(&to).filter(|_| arrives) {
                     None => Greeted::Silent,
-                    Some(_) if has_older => Greeted::Older,
                     Some(member) => Greeted::Answer(Box::new(member.greet(&greeting, self.now))),
                 };
                 self.enqueue(to, from, Parcel::Greeted(address, greeted));
             }
-            Parcel::Message(OutboundMessage::Raft { mut envelope, .. }) => {
-                if has_older {
-                    (envelope.process, envelope.for_process) = (Vec::new(), Vec::new());
-                }
+            Parcel::Message(OutboundMessage::Raft { envelope, .. }) => {
                 if arrives {
                     self.receive(to, envelope);
                 } else if !is_silent {

@@ -32,15 +32,9 @@ pub struct Node {
     doubted: BTreeMap<VolumeId, Epoch>,
     /// The errors of its disk.
     pub errors: v1::DiskErrors,
-    /// Whether it serves snapshots, which older versions do not.
-    pub knows_readers: bool,
-    /// Whether it is new enough to keep wrapped keys.
-    pub knows_encryption: bool,
-    /// Whether it is new enough for the reserve of snapshots.
-    pub knows_snapshot_reserve: bool,
     /// The host name that it reports.
     pub host: String,
-    /// The nodes on its filesystem, and the size of that. Older versions report none.
+    /// The nodes on its filesystem, and the size of that.
     pub filesystem: Option<(Vec<NodeId>, u64)>,
     /// The format of its disk.
     pub disk_format: u32,
@@ -92,12 +86,9 @@ impl Node {
             lacking: Vec::new(),
             doubted: BTreeMap::new(),
             errors: v1::DiskErrors::default(),
-            knows_readers: true,
-            knows_encryption: true,
-            knows_snapshot_reserve: true,
             host: String::new(),
             filesystem: None,
-            disk_format: 3,
+            disk_format: 5,
             space: BTreeMap::new(),
             heartbeats: 0,
             space_since: 0,
@@ -225,9 +216,6 @@ impl Node {
                     .map(|id| v1::ReplicaContents { replica: *id, ..self.contents.clone() })
                     .collect(),
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
-                knows_readers: self.knows_readers,
-                knows_encryption: self.knows_encryption,
-                knows_snapshot_reserve: self.knows_snapshot_reserve,
                 disk_format: self.disk_format,
                 ..Default::default()
             };
@@ -269,6 +257,7 @@ impl Node {
             pool,
             capacity_bytes,
             machine,
+            version,
             ..
         } = self.who.clone();
         let (cluster_id, disk) = (cluster_id.0.to_vec(), disk.0.to_vec());
@@ -282,9 +271,7 @@ impl Node {
             pool,
             capacity_bytes,
             machine,
-            knows_readers: self.knows_readers,
-            knows_encryption: self.knows_encryption,
-            knows_snapshot_reserve: self.knows_snapshot_reserve,
+            version,
             ..Default::default()
         };
         self.pending.push(managers.request(Request::RegisterNode(request)));

@@ -46,7 +46,7 @@ impl EndedAttachments {
         let lost = self.unreported.iter().filter_map(|((id, _), since)| {
             let volume = state.volumes().get(id)?;
             // Time alone proves nothing: the gateway may have been cut off from the managers right after their reply.
-            let is_confirmed = live.is_report_newer(volume, since.after(UNREPORTED_MAX)) != Some(false);
+            let is_confirmed = live.is_report_newer(volume, since.after(UNREPORTED_MAX));
             is_confirmed.then_some((volume, volume.serving()?))
         });
         lost.collect()

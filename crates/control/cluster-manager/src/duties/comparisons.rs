@@ -2,10 +2,9 @@
 
 use super::{Duty, has_to_wait};
 use crate::live::Presence;
-use crate::live::upgrade::LOSSES_FORMAT;
 use crate::view::View;
 use quoin_cluster::commands::{BeginComparison, EndComparison};
-use quoin_cluster::{ClusterTime, Command, Feature, Volume, VolumeStage};
+use quoin_cluster::{ClusterTime, Command, Volume, VolumeStage};
 use quoin_types::{NodeId, VolumeId};
 
 /// How many volumes are examined for each heartbeat.
@@ -30,17 +29,11 @@ impl Duty for Comparisons {
         let running: Vec<&Volume> =
             state.tended_volumes().filter(|volume| volume.is_being_compared()).collect();
         let mut commands: Vec<Command> = running.iter().filter_map(|volume| end(view, volume)).collect();
-        if view.now() < self.next_at
-            || !state.supports(Feature::Comparisons)
-            || live.surroundings().are_managers_full
-        {
+        if view.now() < self.next_at || live.surroundings().are_managers_full {
             return commands;
         }
         self.next_at = view.now().after(live.interval());
         let gateways = live.online_gateways().count();
-        if gateways == 0 || live.online_gateways().any(|(_, gateway)| !gateway.knows_comparisons) {
-            return commands;
-        }
         let advancing = running.iter().filter(|volume| can_advance(view, volume)).count();
         let mut room = gateways.min(RUNNING_MAX).saturating_sub(advancing);
         for (examined, volume) in
@@ -87,7 +80,7 @@ fn is_due(view: View<'_>, volume: &Volume) -> bool {
     }
     let report_of = |id: &NodeId| {
         let node = view.state.nodes().get(id).filter(|node| node.health.is_online())?;
-        view.live.node_report(node).filter(|report| report.disk_format >= LOSSES_FORMAT)
+        view.live.node_report(node)
     };
     let Some(reports) = outline.nodes.iter().map(report_of).collect::<Option<Vec<_>>>() else { return false };
     let last = volume.comparison.as_ref().map_or(volume.created_unix_ms, |last| last.ended_unix_ms);

@@ -26,9 +26,7 @@ impl Damage {
         self.with_lost_blocks.extend(lost.iter().map(|volume| volume.id));
         let text =
             |name| format!("volume {name} has blocks that no copy in reach can supply; reading them fails");
-        lost.iter()
-            .filter_map(|volume| note(view.state, "blocks_lost", &volume.name, text(&volume.name)))
-            .collect()
+        lost.iter().map(|volume| note("blocks_lost", &volume.name, text(&volume.name))).collect()
     }
 }
 

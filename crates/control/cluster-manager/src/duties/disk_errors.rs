@@ -3,7 +3,7 @@
 use super::Duty;
 use crate::view::View;
 use quoin_cluster::commands::RecordDiskErrors;
-use quoin_cluster::{ClusterTime, Command, Feature};
+use quoin_cluster::{ClusterTime, Command};
 use quoin_types::NodeId;
 use std::collections::BTreeMap;
 
@@ -17,9 +17,6 @@ pub(crate) struct DiskErrors {
 
 impl Duty for DiskErrors {
     fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
-        if !state.supports(Feature::DiskRecords) {
-            return Vec::new();
-        }
         self.paused_until.retain(|_, until| live.now() < *until);
         let mut commands = Vec::new();
         for node in state.nodes().values() {

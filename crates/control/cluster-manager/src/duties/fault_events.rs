@@ -26,7 +26,7 @@ impl Duty for FaultEvents {
 
 impl FaultEvents {
     fn next_event(&mut self, view: View<'_>, node: &Node) -> Option<Command> {
-        let View { state, live, duties } = view;
+        let View { live, duties, .. } = view;
         let is_rebuilding = || duties.repair.outlook(node.id) == Some(Outlook::Rebuilding);
         let works = || {
             node.health.is_online()
@@ -42,11 +42,10 @@ impl FaultEvents {
             (None, Some(_)) if works() => (None, "node_working", "works again".to_owned()),
             _ => return None,
         };
-        let event = note_about(state, node, kind, &what)?;
         match recorded {
             Some(recorded) => self.0.insert(node.id, recorded),
             None => self.0.remove(&node.id),
         };
-        Some(event)
+        Some(note_about(node, kind, &what))
     }
 }

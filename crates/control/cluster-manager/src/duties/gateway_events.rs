@@ -7,7 +7,7 @@ use super::{Duty, note};
 use crate::live::{Live, Presence};
 use crate::view::View;
 use quoin_cluster::events::GatewayEvent::{self, Online, Stopped, Unreachable};
-use quoin_cluster::{ClusterTime, Command, Feature, State};
+use quoin_cluster::{ClusterTime, Command, State};
 use quoin_types::GatewayId;
 use std::collections::BTreeMap;
 
@@ -26,9 +26,6 @@ pub(crate) struct GatewayEvents {
 
 impl Duty for GatewayEvents {
     fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
-        if !state.supports(Feature::MoreEvents) {
-            return Vec::new();
-        }
         let is_new = live.now() <= self.new_until.unwrap_or_else(|| self.read_history(state, live));
         if is_new && self.lacks_history {
             for (id, _) in live.online_gateways() {
@@ -46,7 +43,7 @@ impl Duty for GatewayEvents {
         let all = reported.chain(missed.map(|id| (id, Unreachable)));
         let changed = all.filter(|(id, event)| self.recorded.get(id) != Some(event));
         let changed: Vec<_> = changed.take(AT_ONCE).map(|(id, event)| (id.clone(), event)).collect();
-        changed.into_iter().filter_map(|(id, event)| self.record(state, &id, event)).collect()
+        changed.into_iter().map(|(id, event)| self.record(&id, event)).collect()
     }
 }
 
@@ -62,13 +59,13 @@ impl GatewayEvents {
         *self.new_until.insert(live.now().after(live.patience() * 2))
     }
 
-    fn record(&mut self, state: &State, gateway: &GatewayId, event: GatewayEvent) -> Option<Command> {
+    fn record(&mut self, gateway: &GatewayId, event: GatewayEvent) -> Command {
         let what = match (event, self.recorded.insert(gateway.clone(), event)) {
             (Online, None) => "is online",
             (Online, Some(_)) => "is online again",
             (Stopped, _) => "was stopped",
             (Unreachable, _) => "is unreachable",
         };
-        note(state, event.kind(), &gateway.0, format!("gateway {gateway} {what}"))
+        note(event.kind(), &gateway.0, format!("gateway {gateway} {what}"))
     }
 }

@@ -97,10 +97,10 @@ impl Wait {
         members: &[Member<'_>],
         busy: &mut BTreeSet<VolumeId>,
     ) -> Option<Command> {
-        let step = check(view, self.group, members).and_then(|()| match self.group.stage {
+        let step = check(self.group, members).and_then(|()| match self.group.stage {
             GroupStage::Waiting => self.place(view, members, busy),
             GroupStage::Pausing => release(members),
-            GroupStage::Released => commit(view, members),
+            GroupStage::Released => commit(members),
         });
         let is_stalled = view.live.now().since(self.since) >= view.live.interval() * STALLED_AFTER;
         let (reason, is_final) = match step {
@@ -127,8 +127,7 @@ impl Wait {
         let rest_until = (self.group.attempts > 0).then(|| self.since.after(live.interval()));
         let is_fit = |member: &Member<'_>| {
             let gateway = member.volume.attachment.as_ref().and_then(|own| live.gateways().get(&own.gateway));
-            gateway
-                .is_some_and(|gateway| gateway.knows_groups && rest_until.is_none_or(|at| gateway.at >= at))
+            gateway.is_some_and(|gateway| rest_until.is_none_or(|at| gateway.at >= at))
                 && member.report.is_some_and(|report| report.available)
         };
         all(members, "a gateway and a majority of the copies", is_fit)?;
@@ -155,7 +154,7 @@ fn release(members: &[Member<'_>]) -> Result<Command, Obstacle> {
 
 /// Step 4: every snapshot is durable, and no gateway continued before the release. A gateway's earlier report does not
 /// prove that, because it may have given up since.
-fn commit(view: View<'_>, members: &[Member<'_>]) -> Result<Command, Obstacle> {
+fn commit(members: &[Member<'_>]) -> Result<Command, Obstacle> {
     all(members, "the gateway", |member| member.pause() == Some(Pause::Waited))?;
     all(members, "a majority of the copies", Member::is_durable)?;
     let commit = |Member { volume, snapshot, report }: &Member<'_>| CommitSnapshot {
@@ -163,26 +162,23 @@ fn commit(view: View<'_>, members: &[Member<'_>]) -> Result<Command, Obstacle> {
         snapshot: snapshot.id,
         epoch: volume.epoch,
         size_bytes: report.and_then(|report| report.size_of(snapshot.id)),
-        freeze: report.and_then(|report| report.freeze_of(snapshot.id, view.state)),
+        freeze: report.and_then(|report| report.freeze_of(snapshot.id)),
     };
     Ok(CommitGroup { members: members.iter().map(commit).collect() }.into())
 }
 
 /// Finds what ends a group or its present attempt.
-fn check(view: View<'_>, group: Group, members: &[Member<'_>]) -> Result<(), Obstacle> {
+fn check(group: Group, members: &[Member<'_>]) -> Result<(), Obstacle> {
     if members.len() < group.members as usize {
         return Err(Obstacle::Final("one of its snapshots or volumes was deleted".to_owned()));
     }
     for member in members {
         let Member { volume, snapshot, .. } = member;
-        if let Some(why) = view.live.why_too_old_for_groups(volume) {
-            return Err(Obstacle::Final(why));
-        }
         let Some(epoch) = snapshot.epoch else { continue };
         let Some(own) = volume.attachment.as_ref().filter(|own| own.epoch == epoch) else {
             return Err(Obstacle::Interrupted(format!("the attachment of volume {} ended", volume.name)));
         };
-        // A gateway that knows no groups takes the snapshot like any other.
+        // A snapshot that was taken without a pause does not belong to the instant.
         if member.pause().map_or(member.is_durable(), |pause| pause == Pause::GaveUp) {
             return Err(Obstacle::Failed(format!("gateway {} could not wait for the others", own.gateway)));
         }

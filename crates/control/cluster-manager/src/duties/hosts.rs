@@ -4,7 +4,7 @@ use super::Duty;
 use crate::machines::{Machine, Machines};
 use crate::view::View;
 use quoin_cluster::commands::RecordHosts;
-use quoin_cluster::{ClusterTime, Command, Feature, HostRecord};
+use quoin_cluster::{ClusterTime, Command, HostRecord};
 use quoin_types::quorum::majority;
 
 /// The most records in one command.
@@ -26,7 +26,7 @@ impl Duty for Hosts {
             self.examine_at = live.now().after(live.interval() * EXAMINE_EVERY);
             self.need_a_server = need_a_server(view);
         }
-        if !state.supports(Feature::Hosts) || live.surroundings().are_managers_full {
+        if live.surroundings().are_managers_full {
             return Vec::new();
         }
         let processes = live.processes(state);

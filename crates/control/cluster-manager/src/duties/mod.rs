@@ -29,7 +29,6 @@ mod pins;
 mod policies;
 mod reached;
 mod repair;
-mod reserve;
 mod setbacks;
 mod sources;
 mod standbys;
@@ -48,7 +47,7 @@ use crate::findings::{self, Found};
 use crate::live::Live;
 use crate::view::View;
 use quoin_cluster::commands::Note;
-use quoin_cluster::{ClusterTime, Command, Feature, Node, State};
+use quoin_cluster::{ClusterTime, Command, Node, State};
 use std::time::Duration;
 
 /// How often the leader checks for work during one heartbeat interval.
@@ -143,7 +142,6 @@ duties! {
     unclaimed_pins: pins::UnclaimedPins, every Heartbeat;
     fault_events: fault_events::FaultEvents, every Heartbeat;
     temporary: temporary::TemporaryClones, every Heartbeat;
-    reserve: reserve::SnapshotReserve, every Heartbeat;
 }
 
 impl Duties {
@@ -189,14 +187,12 @@ impl Duties {
     }
 }
 
-/// The command that records an event; `None` until all managers know that command.
-fn note(state: &State, kind: &str, subject: &str, text: String) -> Option<Command> {
-    state
-        .supports(Feature::MoreEvents)
-        .then(|| Note { kind: kind.to_owned(), subject: subject.to_owned(), text, always: false }.into())
+/// The command that records an event.
+fn note(kind: &str, subject: &str, text: String) -> Command {
+    Note { kind: kind.to_owned(), subject: subject.to_owned(), text, always: false }.into()
 }
 
 /// Like [`note`], with words that follow a storage node's name.
-fn note_about(state: &State, node: &Node, kind: &str, what: &str) -> Option<Command> {
-    note(state, kind, &node.name, format!("storage node {} {what}", node.name))
+fn note_about(node: &Node, kind: &str, what: &str) -> Command {
+    note(kind, &node.name, format!("storage node {} {what}", node.name))
 }

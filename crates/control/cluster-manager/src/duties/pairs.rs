@@ -4,7 +4,7 @@ use super::reached;
 use crate::live::AttachmentReport;
 use crate::view::View;
 use quoin_cluster::commands::Shrink;
-use quoin_cluster::{ClusterTime, Command, Feature, Replica, Segment, Volume};
+use quoin_cluster::{ClusterTime, Command, Replica, Segment, Volume};
 use quoin_types::{ReplicaId, VolumeId};
 use std::collections::BTreeMap;
 
@@ -62,8 +62,7 @@ fn is_out_of_reach(view: View<'_>, report: &AttachmentReport, missed: &Missed, v
         missed.get(&voter.id).is_some_and(|since| view.now().since(*since) >= view.live.interval())
             || view.fault_of(&view.state.nodes()[&voter.node]).is_some()
     };
-    !view.state.is_there(voter)
-        || (view.state.supports(Feature::OutdatedCopies) && report.misses(voter) && lasts())
+    !view.state.is_there(voter) || (report.misses(voter) && lasts())
 }
 
 /// The one of two voters that is gone, if the other one is whole. The gateway must have lost the one that is gone,

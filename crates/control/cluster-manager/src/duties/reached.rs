@@ -8,7 +8,7 @@ use crate::live::AttachmentReport;
 use crate::view::View;
 use quoin_api::v1::Reached;
 use quoin_cluster::commands::RecordReached;
-use quoin_cluster::{ClusterTime, Command, Feature, Segment, SegmentAt, Volume};
+use quoin_cluster::{ClusterTime, Command, Segment, SegmentAt, Volume};
 use quoin_types::{Epoch, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,6 +78,5 @@ pub(super) fn record(
         (counts && volume.reached.get(&at.index) != Some(&reached)).then_some((at.index, reached))
     };
     let segments: BTreeMap<u32, Reached> = volume.segments_at().filter_map(news).collect();
-    (view.state.supports(Feature::Reached) && !segments.is_empty())
-        .then(|| RecordReached { volume: volume.id, epoch: report.epoch, segments }.into())
+    (!segments.is_empty()).then(|| RecordReached { volume: volume.id, epoch: report.epoch, segments }.into())
 }

@@ -3,7 +3,7 @@
 
 use super::{Duty, failed, note};
 use crate::findings::is_hopeless;
-use crate::findings::repair::{Begun, Repair};
+use crate::findings::repair::Repair;
 use crate::live::{NodeReport, Presence};
 use crate::view::View;
 use crate::view::candidates::Candidates;
@@ -88,15 +88,13 @@ impl Repair {
             for at in segments {
                 self.begun.remove(&SegmentId { volume, index: at.index });
             }
-            commands.extend(abort_event(view, &volumes[&volume], segments));
+            commands.push(abort_event(view, &volumes[&volume], segments));
             commands.push(abort(&volumes[&volume], segments.clone()));
         }
         commands.extend(plan.place_again.values().cloned().map(Command::from));
         for (&volume, segments) in &plan.begin {
             for change in segments {
-                let (generation, reason) = (change.at.generation.next(), change.reason);
-                let begun = Begun { generation, reason, active_at: view.now() };
-                self.begun.insert(SegmentId { volume, index: change.at.index }, begun);
+                self.begun.insert(SegmentId { volume, index: change.at.index }, view.now());
             }
             let (epoch, segments) = (volumes[&volume].epoch, segments.clone());
             commands.push(BeginChange { volume, epoch, replicas: None, segments }.into());
@@ -108,13 +106,13 @@ impl Repair {
     /// one, the node is no longer being drained, or the volume's placement was changed again.
     fn abort_unneeded(&mut self, view: View<'_>) -> Vec<Command> {
         let (now, mut commands) = (view.now(), Vec::new());
-        self.begun.retain(|_, begun| now.since(begun.active_at) < view.live.interval() * AGAIN_AFTER);
+        self.begun.retain(|_, active_at| now.since(*active_at) < view.live.interval() * AGAIN_AFTER);
         for volume in view.state.changing_volumes() {
             let mut unneeded = Vec::new();
             for (at, segment) in volume.segments_at() {
                 let id = SegmentId { volume: volume.id, index: at.index };
-                let Some((change, reason)) = own_change(segment, self.begun.get(&id)) else { continue };
-                self.begun.insert(id, Begun { generation: at.generation, reason, active_at: now });
+                let Some((change, reason)) = own_change(segment) else { continue };
+                self.begun.insert(id, now);
                 let report = view.live.current_report(volume).filter(|report| report.is_current(at));
                 let is_good = |copy: &Replica| {
                     view.presence(copy.node) == Presence::Online
@@ -191,7 +189,7 @@ pub(super) fn abort(volume: &Volume, segments: Vec<SegmentAt>) -> Command {
 }
 
 /// The event that says why the planner aborts the changes of these segments.
-fn abort_event(view: View<'_>, volume: &Volume, segments: &[SegmentAt]) -> Option<Command> {
+fn abort_event(view: View<'_>, volume: &Volume, segments: &[SegmentAt]) -> Command {
     let obstacle = |node: &Node| match (view.fault_of(node), view.live.node_report(node)) {
         (Some(fault), _) => Some(fault.to_string()),
         _ if !node.health.is_online() => Some("is unreachable".to_owned()),
@@ -203,14 +201,11 @@ fn abort_event(view: View<'_>, volume: &Volume, segments: &[SegmentAt]) -> Optio
     let why = nodes.find_map(|node| Some(format!("storage node {} {}", node.name, obstacle(node)?)));
     let why = why.as_deref().unwrap_or("it could not be finished");
     let text = format!("a change to the copies of volume {} was cancelled: {why}", volume.name);
-    note(view.state, "change_given_up", &volume.name, text)
+    note("change_given_up", &volume.name, text)
 }
 
-/// The change that fills new copies of a segment, and its reason, if the managers began it by themselves. Before format 5
-/// the state has no reasons, so only the leader that began a change knows.
-fn own_change<'a>(segment: &'a Segment, begun: Option<&Begun>) -> Option<(&'a Change, Reason)> {
+/// The change that fills new copies of a segment, and its reason, if the managers began it by themselves.
+fn own_change(segment: &Segment) -> Option<(&Change, Reason)> {
     let (change, reason) = (segment.change.as_ref()?, segment.learners().next()?.reason);
-    let begun = begun.filter(|begun| reason == Reason::Unknown && begun.generation == segment.generation);
-    let reason = begun.map_or(reason, |begun| begun.reason);
     reason.is_automatic().then_some((change, reason))
 }

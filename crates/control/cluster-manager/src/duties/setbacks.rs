@@ -22,7 +22,7 @@ impl Duty for Setbacks {
             let Setback { volume, cause, .. } = self.on(id)?;
             let what =
                 format!("has an unusable copy of volume {}: {cause}", state.volumes().get(volume)?.name);
-            note_about(state, state.nodes().get(&id)?, "copy_useless", &what)
+            Some(note_about(state.nodes().get(&id)?, "copy_useless", &what))
         };
         nodes.into_iter().filter_map(event).collect()
     }

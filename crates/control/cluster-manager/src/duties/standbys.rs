@@ -52,7 +52,7 @@ impl Duty for Rounds {
                     self.0.insert(volume.id, view.now());
                     commands.push(if size_bytes > volume.size_bytes {
                         let candidates = view.candidates().with_suspects_last();
-                        GrowStandby { name: volume.name.clone(), size_bytes, candidates }.or_resize(state)
+                        GrowStandby { name: volume.name.clone(), size_bytes, candidates }.into()
                     } else {
                         BeginPin { backup, owner, random: history.0, terms: None }.into()
                     });

@@ -11,9 +11,7 @@ use quoin_cluster::commands::{
     CommitSnapshot, EnterJoint, FinishAndKeep, FinishChange, FinishFence, FinishSharedFence,
 };
 use quoin_cluster::majority::Tally;
-use quoin_cluster::{
-    Attachment, ChangeStage, Command, Feature, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
-};
+use quoin_cluster::{Attachment, ChangeStage, Command, Replica, Segment, SegmentAt, SnapshotState, Volume};
 use quoin_types::VolumeId;
 use std::collections::BTreeMap;
 
@@ -68,10 +66,9 @@ fn volumes_with_work(view: View<'_>) -> BTreeMap<VolumeId, &Volume> {
 
 /// The next step of a volume whose gateway reports on it.
 fn next_step(view: View<'_>, volume: &Volume) -> Option<Command> {
-    let (state, attachment, report) =
-        (view.state, volume.attachment.as_ref()?, view.live.current_report(volume)?);
+    let (attachment, report) = (volume.attachment.as_ref()?, view.live.current_report(volume)?);
     sources::next_step(volume, attachment, report)
-        .or_else(|| commit_snapshot(state, volume, attachment, report))
+        .or_else(|| commit_snapshot(volume, attachment, report))
         .or_else(|| enter_joint(volume, attachment, report))
         .or_else(|| finish(view, volume, attachment, report))
         .or_else(|| outdated::next_step(view, volume, attachment, report))
@@ -87,30 +84,24 @@ fn end_fence(view: View<'_>, volume: &Volume) -> Option<Command> {
     let epoch = view.live.attachment_report(volume).filter(|report| report.exclusive)?.epoch;
     Some(match volume.settings.shared {
         true => FinishSharedFence { volume: volume.id, gateway, epoch }.into(),
-        // Managers before 0.4.0 know only this command.
         false => FinishFence { volume: volume.id, epoch }.into(),
     })
 }
 
-fn commit_snapshot(
-    state: &State,
-    volume: &Volume,
-    attachment: &Attachment,
-    report: &AttachmentReport,
-) -> Option<Command> {
+fn commit_snapshot(volume: &Volume, attachment: &Attachment, report: &AttachmentReport) -> Option<Command> {
     let taken = volume.snapshots.iter().find(|snapshot| {
         let mine = snapshot.state == SnapshotState::Taking && snapshot.epoch == Some(attachment.epoch);
         // N8: the members of a group become ready together.
         mine && snapshot.group.is_none() && report.has_taken(snapshot.id) && !volume.is_mark(snapshot.id)
     })?;
     // The volume may have grown between the request and the moment of the snapshot.
-    let size_bytes = report.size_of(taken.id).filter(|_| state.supports(Feature::SnapshotSizes));
+    let size_bytes = report.size_of(taken.id);
     Some(Command::CommitSnapshot(CommitSnapshot {
         volume: volume.id,
         snapshot: taken.id,
         epoch: attachment.epoch,
         size_bytes,
-        freeze: report.freeze_of(taken.id, state),
+        freeze: report.freeze_of(taken.id),
     }))
 }
 
@@ -145,8 +136,7 @@ fn finish(
     let must_keep = |segment: &Segment| {
         let leaves =
             |voter: &&Replica| !segment.next_voters().any(|next| next == *voter) && !report.has_failed(voter);
-        view.state.supports(Feature::LostBlocks)
-            && view.may_have_the_only_blocks(volume, segment.next_voters(), segment.voters().filter(leaves))
+        view.may_have_the_only_blocks(volume, segment.next_voters(), segment.voters().filter(leaves))
     };
     let (keeping, others): (Vec<_>, Vec<_>) = settled.partition(|(_, segment)| must_keep(segment));
     let places = |all: Vec<(SegmentAt, &Segment)>| Vec::from_iter(all.into_iter().map(|(at, _)| at));

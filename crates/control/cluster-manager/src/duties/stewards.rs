@@ -13,7 +13,7 @@ use crate::live::{AttachmentReport, Presence};
 use crate::view::View;
 use quoin_cluster::commands::{AssignSteward, Detach};
 use quoin_cluster::{
-    Attachment, ChangeStage, ClusterTime, Command, Feature, Replica, Segment, SegmentAt, Volume, VolumeStage,
+    Attachment, ChangeStage, ClusterTime, Command, Replica, Segment, SegmentAt, Volume, VolumeStage,
 };
 use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,11 +103,10 @@ impl Slots {
     }
 
     /// Takes a slot for a volume that only has to be filled, trimmed or compared.
-    fn take_background(&mut self, view: View<'_>, volume: &Volume) -> Option<(GatewayId, InstanceId)> {
+    fn take_background(&mut self) -> Option<(GatewayId, InstanceId)> {
         let busy = std::mem::take(&mut self.background);
         let has_room = |id: &GatewayId| busy.get(id).is_none_or(|count| *count < BACKGROUND_MAX);
-        let is_able = |id: &GatewayId| view.live.knows_sources(id) && may_have(view, volume, id);
-        let taken = self.take(None, |id, free| free > 0 && has_room(id) && is_able(id));
+        let taken = self.take(None, |id, free| free > 0 && has_room(id));
         self.background = busy;
         *self.background.entry(taken.as_ref()?.0.clone()).or_default() += 1;
         taken
@@ -122,15 +121,10 @@ impl Slots {
         false
     }
 
-    /// The next eligible gateway by name, so that all get their turn.
-    fn after(
-        &self,
-        gateway: &GatewayId,
-        is_eligible: impl Fn(&GatewayId) -> bool,
-    ) -> Option<(GatewayId, InstanceId)> {
+    /// The next gateway by name, so that all get their turn.
+    fn after(&self, gateway: &GatewayId) -> Option<(GatewayId, InstanceId)> {
         let mut all = self.free.range(gateway..).chain(self.free.range(..gateway));
-        all.find(|(id, _)| *id != gateway && is_eligible(id))
-            .map(|(id, (instance, _))| (id.clone(), *instance))
+        all.find(|(id, _)| *id != gateway).map(|(id, (instance, _))| (id.clone(), *instance))
     }
 
     /// Takes a slot of the eligible gateway that has the most free ones, if possible not of `avoid`.
@@ -172,10 +166,10 @@ impl Stewards {
             // T2: the successor is about to attach, and does a steward's work, too.
             None if volume.next_in_turn().is_some() => return None,
             None if self.needs_steward(view, volume) => fenced.cloned(),
-            None if (self.background.is_promising(view, volume) || can_be_compared(view, volume))
+            None if (self.background.is_promising(view, volume) || can_be_compared(volume))
                 && can_be_stewarded(view, volume) =>
             {
-                return slots.take_background(view, volume).map(|next| assign(volume, next));
+                return slots.take_background().map(|next| assign(volume, next));
             }
             Some(steward) if steward.purpose.is_steward() => {
                 if let Some(report) = view.live.current_report(volume) {
@@ -195,11 +189,7 @@ impl Stewards {
         };
         let is_urgent = fenced.is_some() || volume.rollback.is_some() || volume.is_in_unfinished_group();
         let waiting = if view.is_in_demand(volume) { slots.waiting.clone() } else { BTreeMap::new() };
-        let is_eligible = |id: &GatewayId, free: isize| {
-            let free = free + waiting.get(id).unwrap_or(&0);
-            let has_room = if is_urgent { view.live.knows_publications(id) } else { free > 0 };
-            has_room && may_have(view, volume, id)
-        };
+        let is_eligible = |id: &GatewayId, free: isize| is_urgent || free + waiting.get(id).unwrap_or(&0) > 0;
         match slots.take(avoid.as_ref(), is_eligible) {
             Some(next) => Some(assign(volume, next)),
             // The volume stays detached until a gateway can take it.
@@ -219,7 +209,7 @@ impl Stewards {
             && can_be_stewarded(view, volume)
     }
 
-    /// Replaces a steward that is cut off from the copies, lacks a key, or whose version is too old for the work.
+    /// Replaces a steward that is cut off from the copies, or lacks a key.
     fn replace_unfit(
         &mut self,
         view: View<'_>,
@@ -233,15 +223,12 @@ impl Stewards {
         let pause = |tries: u32| live.patience() * (1 << tries.saturating_sub(1).min(DOUBLINGS_MAX));
         let before = self.replaced.get(&volume.id).copied();
         let is_due = is_fencing || before.is_none_or(|(tries, at)| live.now().since(at) >= pause(tries));
-        let is_too_old = (is_fencing && !live.knows_publications(&steward.gateway))
-            || !may_have(view, volume, &steward.gateway);
         // A fence needs no key, and would begin again with every steward.
         let lacks_key = !is_fencing && report.fill_of(volume).is_some_and(|fill| fill.lacks_key);
-        if !(is_too_old || (is_due && (lacks_key || is_cut_off(view, volume, steward, report)))) {
+        if !(is_due && (lacks_key || is_cut_off(view, volume, steward, report))) {
             return None;
         }
-        let next =
-            slots.after(&steward.gateway, |id| live.knows_publications(id) && may_have(view, volume, id))?;
+        let next = slots.after(&steward.gateway)?;
         let tries = before.map_or(1, |(tries, _)| tries.saturating_add(1));
         self.replaced.insert(volume.id, (tries, live.now()));
         Some(assign(volume, next))
@@ -262,15 +249,14 @@ impl Stewards {
                 volume.was_set_back(at.index) && report.reached.get(&at.index).is_some_and(|it| it.missing);
             report.is_current(at) && (is_stopped || is_at_rest(view, volume, segment, report))
         };
-        let can_fill =
-            self.background.is_promising(view, volume) && view.live.knows_sources(&steward.gateway);
+        let can_fill = self.background.is_promising(view, volume);
         // Only this report says that they have failed, so the planner must see it.
         let failed = failed::of_volume(view, volume);
         let has_work = volume.is_awaited()
             || !view.duties.repair.has_planned_for(&failed)
             || view.duties.damage.needs_gateway(volume.id)
             || !volume.segments_at().all(is_done)
-            || ((can_fill || can_be_compared(view, volume)) && slots.keeps_background(&steward.gateway));
+            || ((can_fill || can_be_compared(volume)) && slots.keeps_background(&steward.gateway));
         if has_work && !has_to_wait(view, volume) {
             return None;
         }
@@ -289,30 +275,19 @@ impl Stewards {
             let retry_at = (!failed.is_empty()).then(|| view.now().after(view.duties.replace_after));
             self.impasses.insert(volume.id, (Impasse::of(view, volume), retry_at));
         }
-        let unless_awaited = (!has_work || !is_hopeless(view.state, volume))
-            && view.state.supports(Feature::ConditionalRelief);
+        let unless_awaited = !has_work || !is_hopeless(view.state, volume);
         Some(Detach { unless_awaited, ..ending(volume, steward, is_clean) }.into())
     }
 }
 
 fn assign(volume: &Volume, (gateway, instance): (GatewayId, InstanceId)) -> Command {
-    // The gateway was chosen by `may_have`. Managers of older versions do not know the field, nor any such volume.
-    let knows_sources = volume.needs_sources();
-    AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch, knows_sources }.into()
+    AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch, knows_sources: true }
+        .into()
 }
 
-/// Rules F6, K2 and N8.
-fn may_have(view: View<'_>, volume: &Volume, gateway: &GatewayId) -> bool {
-    (!volume.needs_sources() || view.live.knows_sources(gateway))
-        && (!volume.is_encrypted() || view.live.knows_encryption(gateway))
-        && (view.live.knows_groups(gateway) || !volume.is_in_unfinished_group())
-}
-
-/// Whether a comparison waits, and any steward would carry it out.
-fn can_be_compared(view: View<'_>, volume: &Volume) -> bool {
-    volume.is_being_compared()
-        && !volume.has_been_set_back()
-        && view.live.online_gateways().all(|(_, gateway)| gateway.knows_comparisons)
+/// Whether a comparison waits that a steward can carry out.
+fn can_be_compared(volume: &Volume) -> bool {
+    volume.is_being_compared() && !volume.has_been_set_back()
 }
 
 fn can_be_stewarded(view: View<'_>, volume: &Volume) -> bool {

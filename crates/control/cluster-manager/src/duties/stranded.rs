@@ -3,8 +3,8 @@
 
 use super::Duty;
 use crate::view::View;
+use quoin_cluster::Command;
 use quoin_cluster::commands::RecordStranded;
-use quoin_cluster::{Command, Feature};
 use std::collections::BTreeMap;
 
 /// The most gateways that are recorded in one run.
@@ -15,7 +15,7 @@ pub(crate) struct StrandedClients;
 
 impl Duty for StrandedClients {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
-        if !view.state.supports(Feature::StrandedClients) || view.live.surroundings().are_managers_full {
+        if view.live.surroundings().are_managers_full {
             return Vec::new();
         }
         let recorded = view.state.stranded();

@@ -168,7 +168,7 @@ impl Trouble {
     }
 
     /// Whether the copy is closer to being in sync than ever before. A resync that starts over is not, but in a new
-    /// attachment it is measured afresh: nodes up to version 0.3.0 keep nothing from the one before (rule S6).
+    /// attachment it is measured afresh, because a node may have kept nothing from the one before (rule S6).
     fn advances(&mut self, epoch: Epoch, report: &ReplicaReport) -> bool {
         let done = report.resync_done_bytes;
         let left = report.resync_total_bytes.saturating_sub(done);
@@ -211,6 +211,6 @@ mod tests {
         };
         assert_eq!([(1, 3, 9), (2, 5, 9)].map(&mut advances), [false, true], "one report in each");
         assert_eq!([(3, 0, 0), (3, 5, 9)].map(&mut advances), [false, false], "it is stuck");
-        assert_eq!([(4, 1, 9), (4, 2, 9)].map(&mut advances), [false, true], "an older node starts over");
+        assert_eq!([(4, 1, 9), (4, 2, 9)].map(&mut advances), [false, true], "the node starts over");
     }
 }

@@ -46,11 +46,7 @@ impl Duty for Upkeep {
             let Some(task) = task else { continue };
             // One for each mover leaves room for backups, and none piles up while a repository is away.
             let (repository_id, volume_id) = record.series();
-            let kind = task.kind();
-            let movers = view
-                .live
-                .online_movers()
-                .filter(|(_, mover)| mover.has_open(repository_id) && mover.kinds.contains(&kind));
+            let movers = view.live.online_movers().filter(|(_, mover)| mover.has_open(repository_id));
             let count = counts.entry(repository_id).or_default();
             if !busy.contains(&record.series()) && *count < movers.count() {
                 *count += 1;

@@ -1,14 +1,15 @@
 //! The last plan for repairs, drains and rebalancing, and the changes that were begun for it.
 
+use quoin_cluster::ClusterTime;
 use quoin_cluster::planner::repair::{Blocked, Outage, Outlook, Plan, Replicas};
-use quoin_cluster::{ClusterTime, Reason};
-use quoin_types::{Generation, NodeId, SegmentId, VolumeId};
+use quoin_types::{NodeId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(crate) struct Repair {
-    /// The segments whose copies the managers are replacing by themselves, or were until recently.
-    pub(crate) begun: BTreeMap<SegmentId, Begun>,
+    /// The segments whose copies the managers are replacing by themselves, or were until recently, and when that
+    /// was last in progress.
+    pub(crate) begun: BTreeMap<SegmentId, ClusterTime>,
     /// Since when some nodes have been much fuller than others.
     pub(crate) uneven_since: Option<ClusterTime>,
     /// The last plan of this leader.
@@ -21,16 +22,6 @@ pub(crate) struct Repair {
     pub(crate) failed: Replicas,
     /// When a plan last found an outage.
     pub(crate) outage_at: Option<ClusterTime>,
-}
-
-/// A change that the managers began by themselves.
-#[derive(Debug)]
-pub(crate) struct Begun {
-    /// The segment's generation while the new copies are filled. Any later change has another.
-    pub(crate) generation: Generation,
-    pub(crate) reason: Reason,
-    /// When it was last in progress.
-    pub(crate) active_at: ClusterTime,
 }
 
 impl Repair {

@@ -27,7 +27,7 @@ impl Clocks {
     }
 }
 
-/// By how many milliseconds a reported clock is ahead. Older versions report none.
+/// By how many milliseconds a reported clock is ahead; `None` if that clock is unknown.
 pub(crate) fn clock_offset(reported_ms: u64, own_ms: u64) -> Option<i64> {
     i64::try_from(i128::from(reported_ms) - i128::from(own_ms)).ok().filter(|_| reported_ms > 0)
 }

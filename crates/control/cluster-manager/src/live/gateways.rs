@@ -30,26 +30,11 @@ pub(crate) struct GatewayReport {
     pub(crate) left: bool,
     /// The volumes that had clients then.
     pub(crate) stranded: Vec<VolumeId>,
-    /// Whether it is new enough to enforce limits.
-    pub(crate) knows_limits: bool,
-    /// Whether it is new enough to serve publications and to fence.
-    pub(crate) knows_publications: bool,
-    /// Whether it is new enough for volumes with a source (rule F6).
-    pub(crate) knows_sources: bool,
-    /// Whether it is new enough for encrypted volumes (rule K2).
-    pub(crate) knows_encryption: bool,
-    /// Whether it is new enough to pause for groups of snapshots.
-    pub(crate) knows_groups: bool,
-    /// Whether it is new enough for shared volumes.
-    knows_turns: bool,
-    /// Whether it is new enough to compare copies.
-    pub(crate) knows_comparisons: bool,
-    /// Whether it is new enough to probe storage nodes.
+    /// Whether it probes storage nodes. Only simulated ones do not.
     pub(crate) probes: bool,
-    /// Missing if the gateway is older than 0.4.0.
-    pub(super) seen: Option<Seen>,
-    /// What this process has ever answered; missing like `seen`.
-    load: Option<v1::Load>,
+    pub(super) seen: Seen,
+    /// What this process has ever answered.
+    load: v1::Load,
     /// A request waits for a report that is made after this moment.
     pub(super) wanted_after: Option<ClusterTime>,
     pub(crate) attachments: BTreeMap<VolumeId, AttachmentReport>,
@@ -112,16 +97,9 @@ impl Live {
             host: heartbeat.host.clone(),
             left: heartbeat.leaving,
             stranded: heartbeat.stranded.iter().take(STRANDED_MAX).copied().map(VolumeId).collect(),
-            knows_limits: heartbeat.knows_limits,
-            knows_publications: heartbeat.knows_publications,
-            knows_sources: heartbeat.knows_sources,
-            knows_encryption: heartbeat.knows_encryption,
-            knows_groups: heartbeat.knows_groups,
-            knows_turns: heartbeat.knows_turns,
-            knows_comparisons: heartbeat.knows_comparisons,
             probes: heartbeat.probes,
-            seen: heartbeat.seen.map(|seen| self.read_seen(seen)),
-            load: heartbeat.load,
+            seen: self.read_seen(heartbeat.seen.unwrap_or_default()),
+            load: heartbeat.load.unwrap_or_default(),
             wanted_after: before.and_then(|known| known.wanted_after),
             behind: attachments
                 .iter()
@@ -131,9 +109,8 @@ impl Live {
             attachments,
         };
         // What a gateway has done during a long silence would look like a burst.
-        let earlier = before.filter(|known| self.is_recent(known.at)).and_then(|known| known.load);
-        if let Some((total, earlier)) = heartbeat.load.zip(earlier) {
-            self.load.add(total.since(earlier));
+        if let Some(earlier) = before.filter(|known| self.is_recent(known.at)) {
+            self.load.add(report.load.since(earlier.load));
         }
         self.gateways.insert(gateway, report);
     }
@@ -179,42 +156,6 @@ impl Live {
     /// How long a gateway without a report has been silent at least.
     pub(crate) fn gateways_known_for(&self) -> Duration {
         self.led_for.min(GATEWAY_SHOWN)
-    }
-
-    pub(crate) fn knows_publications(&self, gateway: &GatewayId) -> bool {
-        self.gateways.get(gateway).is_some_and(|report| report.knows_publications)
-    }
-
-    pub(crate) fn knows_sources(&self, gateway: &GatewayId) -> bool {
-        self.gateways.get(gateway).is_some_and(|report| report.knows_sources)
-    }
-
-    pub(crate) fn knows_encryption(&self, gateway: &GatewayId) -> bool {
-        self.gateways.get(gateway).is_some_and(|report| report.knows_encryption)
-    }
-
-    pub(crate) fn knows_turns(&self, gateway: &GatewayId) -> bool {
-        self.gateways.get(gateway).is_some_and(|report| report.knows_turns)
-    }
-
-    pub(crate) fn knows_groups(&self, gateway: &GatewayId) -> bool {
-        self.gateways.get(gateway).is_some_and(|report| report.knows_groups)
-    }
-
-    /// Why a volume cannot be in a group of snapshots, if its gateway, or every possible steward, is known to be too old.
-    pub(crate) fn why_too_old_for_groups(&self, volume: &Volume) -> Option<String> {
-        let mut online = self.online_gateways();
-        let (gateway, _) = match volume.serving() {
-            Some(own) => online.find(|(id, report)| **id == own.gateway && !report.knows_groups)?,
-            None if self.is_leader_new() || self.online_gateways().any(|(_, one)| one.knows_groups) => {
-                return None;
-            }
-            None => online.next()?,
-        };
-        let volume = &volume.name;
-        Some(format!(
-            "gateway {gateway} runs an older version, which cannot take volume {volume} into a group"
-        ))
     }
 
     pub(crate) fn gateway_presence(&self, gateway: &GatewayId) -> Presence {
@@ -285,7 +226,7 @@ impl Live {
         if self.gateway_presence(&gateway) == Presence::Unreachable {
             return Some(InUse::Silent { gateway });
         }
-        let is_outdated = self.is_report_newer(volume, requested_at) == Some(false);
+        let is_outdated = !self.is_report_newer(volume, requested_at);
         self.in_use(volume, None).or(is_outdated.then_some(InUse::NotKnownYet { gateway }))
     }
 

@@ -1,7 +1,7 @@
 //! Data keys that requests wait for. Only gateways have keys, so the answers to their heartbeats ask them to wrap one,
 //! and their next heartbeats bring it. Nobody knows which gateway has which key, so they are asked until one succeeds.
 
-use super::{GatewayReport, Live};
+use super::Live;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{ClusterTime, RequestId};
@@ -119,9 +119,7 @@ impl Live {
             || KeyOrder { id: request, until, asked: BTreeMap::new(), key_id, wrapped: None, taken_by: None };
         let mut order = KeyOrder { until, key_id, ..known.unwrap_or_else(new) };
         let has_failed = |gateway: &GatewayId| order.asked.get(gateway).is_some_and(Option::is_some);
-        let may_help = |(id, report): (&GatewayId, &GatewayReport)| {
-            report.knows_encryption && wish.may_go_to(id) && !has_failed(id)
-        };
+        let may_help = |(id, _): (&GatewayId, _)| wish.may_go_to(id) && !has_failed(id);
         // A new leader may not have heard of the gateway with the key yet.
         let is_hopeless = self.led_for > self.patience() && !self.online_gateways().any(may_help);
         let wrapping = match &order.wrapped {
@@ -158,7 +156,7 @@ impl Live {
 
     /// What the answer to a gateway's heartbeat asks of it.
     pub(crate) fn key_orders_for(&mut self, gateway: &GatewayId) -> Vec<v1::KeyOrder> {
-        if self.key_orders.is_empty() || !self.knows_encryption(gateway) {
+        if self.key_orders.is_empty() {
             return Vec::new();
         }
         let (mut orders, mut messages) = (std::mem::take(&mut self.key_orders), Vec::new());

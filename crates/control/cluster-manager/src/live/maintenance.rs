@@ -3,7 +3,7 @@
 //! decides anything.
 
 use super::Live;
-use quoin_cluster::{ClusterTime, Feature, Process, State};
+use quoin_cluster::{ClusterTime, Process, State};
 
 impl Live {
     /// Must be called before maintenance is proposed. If the outcome never arrives, the maintenance counts until its end.
@@ -16,13 +16,12 @@ impl Live {
         self.proposed_maintenance.retain(|process, _| !processes.contains(process));
     }
 
-    /// The owner of the maintenance that a machine's processes are in. It is empty unless they have just one, and `None`
-    /// while owners are not recorded.
-    pub(crate) fn maintenance_owner(&self, state: &State, processes: &[Process]) -> Option<String> {
+    /// The owner of the maintenance that a machine's processes are in. It is empty unless they have just one.
+    pub(crate) fn maintenance_owner(&self, state: &State, processes: &[Process]) -> String {
         let away = processes.iter().filter(|process| self.now() < state.maintenance_until(process));
         let mut owners = away.map(|process| state.maintenance_owner(process));
         let owner = owners.next().filter(|first| owners.all(|other| other == *first));
-        state.supports(Feature::MaintenanceOwners).then(|| owner.unwrap_or_default().to_owned())
+        owner.unwrap_or_default().to_owned()
     }
 
     /// Whether maintenance is announced or proposed for a process.

@@ -25,7 +25,6 @@ mod restarts;
 mod seen;
 mod shutdowns;
 mod space;
-pub(crate) mod upgrade;
 
 pub(crate) use clocks::clock_offset;
 pub(crate) use gateways::{GatewayReport, InUse};

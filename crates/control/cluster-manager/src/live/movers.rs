@@ -33,7 +33,6 @@ pub(crate) struct MoverReport {
     pub(crate) address: String,
     pub(crate) host: Option<Host>,
     pub(crate) jobs_max: usize,
-    pub(crate) kinds: Vec<v1::BackupTaskKind>,
     pub(crate) repositories: BTreeMap<String, Reach>,
     /// How far each attempt is, by its number.
     pub(crate) done_bytes: BTreeMap<u64, u64>,

@@ -53,8 +53,6 @@ pub(crate) struct NodeClaimant<'a> {
 pub(crate) struct GatewayClaimant<'a> {
     pub(crate) name: &'a GatewayId,
     pub(crate) instance: InstanceId,
-    /// Empty if the gateway's version does not report it. Such a gateway always gets its name.
-    pub(crate) machine: &'a str,
     /// Processes that have certainly ended.
     pub(crate) gone: &'a [InstanceId],
 }
@@ -139,18 +137,13 @@ impl Live {
                 state.volumes_attached_to(claimant.name).filter_map(|volume| volume.attachment.as_ref());
             attached.filter(|attachment| attachment.instance == instance).count()
         };
-        if claimant.machine.is_empty() {
-            return Claim::Free;
-        }
         let Some(holder) = self.gateways.get(claimant.name) else {
             // This leader is new, and another process has volumes under that name.
             let mut attached = state.volumes_attached_to(claimant.name).filter_map(|v| v.attachment.as_ref());
             let is_held = self.is_recent(self.since) && attached.any(|at| is_other(at.instance));
             return if is_held { Claim::NotKnownYet } else { Claim::Free };
         };
-        // An older version does not say when it ends.
-        let has_ended = holder.machine.is_empty() || !is_other(holder.instance);
-        let has_it = has_ended || self.gateway_presence(claimant.name) != Presence::Online;
+        let has_it = !is_other(holder.instance) || self.gateway_presence(claimant.name) != Presence::Online;
         // A process that was out of reach and still has volumes goes before one that has taken its name since.
         if has_it || (volumes_of(claimant.instance) > 0 && volumes_of(holder.instance) == 0) {
             return Claim::Free;

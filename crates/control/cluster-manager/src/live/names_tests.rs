@@ -1,7 +1,7 @@
 //! Who gets a name that another process has, or had.
 
 use super::*;
-use quoin_cluster::commands::{Attach, CreateVolume, InitCluster, RegisterNode, ReportReplicas};
+use quoin_cluster::commands::{Attach, CreateVolume, RegisterNode, ReportReplicas};
 use quoin_cluster::{Candidate, Command, State, VolumeSettings, apply};
 use quoin_types::{ClusterId, DiskId, Epoch, InstanceId};
 
@@ -19,9 +19,8 @@ fn process(number: u8) -> InstanceId {
 
 /// A leader since second 0, and `node-1`, which has registered with disk 1.
 fn leader() -> (State, Live) {
-    let (mut state, live) = (State::default(), Live::new(SECOND, Moment::ZERO, ClusterTime::ZERO));
-    let cluster_id = ClusterId([9; 16]);
-    apply(&mut state, &Command::InitCluster(InitCluster { cluster_id, managers: BTreeMap::new() })).unwrap();
+    let (cluster_id, live) = (ClusterId([9; 16]), Live::new(SECOND, Moment::ZERO, ClusterTime::ZERO));
+    let mut state = State::found(cluster_id, Default::default(), BTreeMap::new(), Default::default());
     let node = RegisterNode {
         cluster_id,
         name: "node-1".to_owned(),
@@ -123,7 +122,7 @@ fn attach(state: &mut State, name: &str, instance: InstanceId) {
 fn reports(state: &State, live: &mut Live, number: u8, gone: &[u8], tenths: u32) -> Claim {
     let (name, gone): (_, Vec<InstanceId>) =
         (GatewayId("gw".to_owned()), gone.iter().map(|number| process(*number)).collect());
-    let claimant = GatewayClaimant { name: &name, instance: process(number), machine: "m", gone: &gone };
+    let claimant = GatewayClaimant { name: &name, instance: process(number), gone: &gone };
     let claim = at(live, tenths).claim_of_gateway(state, claimant);
     if claim == Claim::Free {
         let (gateway, machine, host) = (name.0, "m".to_owned(), format!("host-{number}"));

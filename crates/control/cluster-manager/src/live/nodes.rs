@@ -12,7 +12,7 @@ use std::time::Duration;
 /// A storage node's last heartbeat.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct NodeReport {
-    /// The host name of its machine; empty if it is too old to say.
+    /// The host name of its machine.
     pub(crate) host: String,
     pub(crate) used_bytes: u64,
     pub(crate) capacity_bytes: u64,
@@ -22,8 +22,8 @@ pub(crate) struct NodeReport {
     pub(crate) damaged_extents: u64,
     /// The same by the id of the volume.
     pub(crate) damaged_volumes: BTreeMap<u64, u64>,
-    /// Its disk's errors since it was formatted; `None` if it is too old to count them.
-    pub(crate) disk_errors: Option<DiskErrors>,
+    /// Its disk's errors since it was formatted.
+    pub(crate) disk_errors: DiskErrors,
     /// The blocks that its replicas lack.
     pub(crate) lacking: Vec<LackingBlocks>,
     /// Whether that list is not complete.
@@ -34,17 +34,15 @@ pub(crate) struct NodeReport {
     pub(crate) more_unchecked: bool,
     /// The least time between two laps of its scrub; `None` if it does not scrub.
     pub(crate) scrub_interval: Option<Duration>,
-    /// Whether it can record lost blocks, once its disk has the format (rule E8).
-    pub(crate) knows_losses: bool,
     /// Others use the filesystem, too, and have left no room for the rest of the capacity.
     pub(crate) filesystem_full: bool,
-    /// What is left of that filesystem; `None` if it is too old to say.
+    /// What is left of that filesystem; `None` if that cannot be measured.
     pub(crate) filesystem: Option<FilesystemRoom>,
     /// By how much its share of that falls short of its capacity. The leader works this out.
     pub(crate) unbacked_bytes: u64,
     /// The disk cannot keep up with what is written to it.
     pub(crate) disk_is_slow: bool,
-    /// How many replicas it can hold; `None` if it is too old to say.
+    /// How many replicas it can hold.
     pub(crate) replica_limit: Option<ReplicaLimit>,
     /// How long its oldest request to the disk has gone unanswered.
     pub(crate) disk_stuck: Duration,
@@ -56,14 +54,6 @@ pub(crate) struct NodeReport {
     pub(crate) leaving: bool,
     /// Silent gateway processes that hold no lease on this node.
     pub(crate) without_lease: Vec<InstanceId>,
-    /// Whether it serves snapshots (rule N7).
-    pub(crate) knows_readers: bool,
-    /// Whether its catalog keeps wrapped keys (rule K4).
-    pub(crate) knows_encryption: bool,
-    /// Whether it can hold the reserve of snapshots, once its disk has the format (rule E8).
-    pub(crate) knows_snapshot_reserve: bool,
-    /// The format of its disk; 0 if it is too old to say, or has only registered.
-    pub(crate) disk_format: u32,
 }
 
 impl NodeReport {
@@ -90,8 +80,7 @@ impl NodeReport {
         self.is_full() || self.filesystem_full
     }
 
-    /// Whether the node tells gateways that its disk is full. Without a reserve, the report is only a registration, or
-    /// comes from an older version.
+    /// Whether the node tells gateways that its disk is full. Without a reserve, the report is only a registration.
     pub(crate) fn is_full(&self) -> bool {
         self.reserve_bytes > 0 && Space { free_bytes: self.room_bytes(), ..self.space() }.is_full()
     }
@@ -147,7 +136,7 @@ impl Live {
 
     fn update_contact(&mut self, node: &Node, mut report: Option<NodeReport>) {
         let (at, mut since) = (self.now(), self.now());
-        let reported = report.as_ref().and_then(|report| report.disk_errors);
+        let reported = report.as_ref().map(|report| report.disk_errors);
         let disk_errors = self.disk_errors(node).at_least(reported.unwrap_or_default());
         match self.nodes.remove(&node.id) {
             Some(before) if !before.is_of(node) => {
@@ -184,16 +173,15 @@ impl Live {
         node.disk_record.lifetime.at_least(contact.map(|contact| contact.disk_errors).unwrap_or_default())
     }
 
-    /// The record of a node's disk, with the same errors; `None` if it is only empty because the node does not count.
-    pub(crate) fn disk_record(&self, node: &Node) -> Option<DiskRecord> {
+    /// The record of a node's disk, with the same errors.
+    pub(crate) fn disk_record(&self, node: &Node) -> DiskRecord {
         let lifetime = self.disk_errors(node);
-        let counts = self.node_report(node).is_none_or(|report| report.disk_errors.is_some());
-        (counts || lifetime.count() > 0).then(|| DiskRecord {
+        DiskRecord {
             errors: Some(lifetime.since(node.disk_record.cleared)),
             lifetime: Some(lifetime),
             last_unix_ms: node.disk_record.last_unix_ms,
             failing: node.disk_record.is_failing,
-        })
+        }
     }
 
     /// The sizes of copies in each node's last heartbeat.

@@ -4,7 +4,7 @@ use super::Live;
 use crate::remark::Remark;
 use quoin_cluster::{ClusterTime, Node, State};
 use quoin_types::identity::{Principal, Role};
-use quoin_types::{GatewayId, NodeId};
+use quoin_types::{GatewayId, InstanceId, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,11 +24,13 @@ pub(super) struct RefusedProcess {
     why: Remark,
     /// The node that had the name then. Removing that node ends the conflict.
     holder: Option<NodeId>,
+    /// The process of a gateway that is too old.
+    too_old: Option<InstanceId>,
 }
 
 impl Live {
     pub(crate) fn node_refused(&mut self, name: &str, holder: Option<NodeId>, why: impl Into<Remark>) {
-        let refused = RefusedProcess { at: self.now(), why: why.into(), holder };
+        let refused = RefusedProcess { at: self.now(), why: why.into(), holder, too_old: None };
         insert(&mut self.refused_nodes, name, refused);
     }
 
@@ -37,12 +39,27 @@ impl Live {
     }
 
     pub(crate) fn gateway_refused(&mut self, who: &str, why: String) {
-        let refused = RefusedProcess { at: self.now(), why: why.into(), holder: None };
+        let refused = RefusedProcess { at: self.now(), why: why.into(), holder: None, too_old: None };
         insert(&mut self.refused_gateways, who, refused);
     }
 
+    pub(crate) fn gateway_too_old(&mut self, name: &str, process: InstanceId, why: String) {
+        let refused =
+            RefusedProcess { at: self.now(), why: why.into(), holder: None, too_old: Some(process) };
+        insert(&mut self.refused_gateways, name, refused);
+    }
+
+    pub(crate) fn gateway_accepted(&mut self, name: &str) {
+        self.refused_gateways.remove(name);
+    }
+
+    /// Why the heartbeats of a gateway's process are refused, if it is too old.
+    pub(crate) fn why_too_old(&self, name: &str, process: InstanceId) -> Option<&Remark> {
+        self.refused_gateways.get(name).filter(|refused| refused.too_old == Some(process)).map(|it| &it.why)
+    }
+
     pub(crate) fn join_refused(&mut self, who: &str, why: Remark) {
-        let refused = RefusedProcess { at: self.now(), why, holder: None };
+        let refused = RefusedProcess { at: self.now(), why, holder: None, too_old: None };
         insert(&mut self.refused_joins, who, refused);
     }
 

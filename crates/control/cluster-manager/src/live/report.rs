@@ -2,7 +2,7 @@
 
 use quoin_api::packed;
 use quoin_api::v1::{self, PackedState};
-use quoin_cluster::{Feature, Outline, Replica, ReplicaState, SegmentAt, State, Volume};
+use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt, Volume};
 use quoin_types::{Epoch, Generation, IscsiUsage, ReplicaId, SnapshotId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub(crate) struct AttachmentReport {
     /// The other segments, by index.
     segments: BTreeMap<u32, SegmentReport>,
     /// Those taken in this attachment, and durable on a majority of every segment.
-    /// Each with the volume's size at that moment, which older gateways do not report.
+    /// Each with the volume's size at that moment.
     snapshots: BTreeMap<SnapshotId, Option<u64>>,
     /// For the snapshots of groups that were placed in this attachment (rule N8).
     pub(crate) pauses: BTreeMap<SnapshotId, v1::Pause>,
@@ -172,10 +172,10 @@ impl AttachmentReport {
         self.prepared.as_ref().is_some_and(|prepared| !prepared.contains(&snapshot.0))
     }
 
-    /// Whether the filesystem was frozen for a snapshot, if that was tried and the state can record it.
-    pub(crate) fn freeze_of(&self, snapshot: SnapshotId, state: &State) -> Option<v1::Freeze> {
+    /// Whether the filesystem was frozen for a snapshot, if that was tried.
+    pub(crate) fn freeze_of(&self, snapshot: SnapshotId) -> Option<v1::Freeze> {
         let freeze = v1::Freeze::try_from(*self.freezes.get(&snapshot.0)?).unwrap_or(v1::Freeze::Failed);
-        (freeze != v1::Freeze::Unspecified && state.supports(Feature::Freezes)).then_some(freeze)
+        (freeze != v1::Freeze::Unspecified).then_some(freeze)
     }
 
     /// How far the volume is filled, if it has to be, and the report is about its present source (rule F4).

@@ -36,16 +36,12 @@ impl Live {
         Seen { view_revision: seen.view_revision, reply_at: ClusterTime::from_millis(reply_ms) }
     }
 
-    /// Whether the process that serves a volume made its last report after a moment. `None` if the report arrived after
-    /// that moment, but the gateway is too old to say when it was made.
-    pub(crate) fn is_report_newer(&self, volume: &Volume, than: ClusterTime) -> Option<bool> {
+    /// Whether the process that serves a volume made its last report after a moment.
+    pub(crate) fn is_report_newer(&self, volume: &Volume, than: ClusterTime) -> bool {
         let report = volume.serving().and_then(|attachment| {
             self.gateways.get(&attachment.gateway).filter(|report| report.instance == attachment.instance)
         });
-        match report {
-            Some(report) if report.at > than => report.seen.map(|seen| seen.reply_at > than),
-            _ => Some(false),
-        }
+        report.is_some_and(|report| report.at > than && report.seen.reply_at > than)
     }
 
     /// Asks a volume's gateway for a report that is made after a moment. That saves waiting for a second interval.
@@ -59,17 +55,17 @@ impl Live {
 
     /// Whether a request waits for a newer report of this gateway.
     pub(crate) fn wants_report(&self, gateway: &GatewayId) -> bool {
-        let wish = self.gateways.get(gateway).and_then(|report| report.seen.zip(report.wanted_after));
-        wish.is_some_and(|(seen, after)| seen.reply_at <= after)
+        let report = self.gateways.get(gateway);
+        report.is_some_and(|report| report.wanted_after.is_some_and(|after| report.seen.reply_at <= after))
     }
 
-    /// The revision of the last view that a gateway has applied, if it has said so and has not stopped. Zero while
+    /// The revision of the last view that a gateway has applied, if it has reported and has not stopped. Zero while
     /// a new leader waits for its first report.
     pub(crate) fn applied_revision(&self, gateway: &GatewayId) -> Option<u64> {
         if self.gateway_presence(gateway) == Presence::Unknown {
             return Some(0);
         }
-        Some(self.gateways.get(gateway).filter(|report| !report.left)?.seen?.view_revision)
+        Some(self.gateways.get(gateway).filter(|report| !report.left)?.seen.view_revision)
     }
 
     /// Who has to learn what a volume is like now. This includes a gateway that has just lost it, because a gateway opens
@@ -95,7 +91,7 @@ impl Live {
             .collect()
     }
 
-    /// Whether it is worth waiting for this. It is not if the gateway is silent, or too old to say what it has applied.
+    /// Whether it is worth waiting for this. It is not if the gateway is silent.
     pub(crate) fn is_pending(&self, AwaitedView { gateway, revision }: &AwaitedView) -> bool {
         self.gateway_presence(gateway) != Presence::Unreachable
             && self.applied_revision(gateway).is_some_and(|applied| applied < *revision)

@@ -30,16 +30,12 @@ impl Live {
         heartbeat: &NodeHeartbeatRequest,
     ) -> u64 {
         let (disk, start_count, number) = (node.disk, node.start_count, heartbeat.number);
-        if number == 0 {
-            // An older node, or an older manager on the way, knows nothing of this.
-            self.space.remove(&node.id);
-            return 0;
-        }
-        let new = |volumes| DiskSpace { disk, start_count, first: number, last: number - 1, volumes };
+        let previous = number.saturating_sub(1);
+        let new = |volumes| DiskSpace { disk, start_count, first: number, last: previous, volumes };
         let known = self.space.entry(node.id).or_insert_with(|| new(BTreeMap::new()));
         if known.disk != disk {
             *known = new(BTreeMap::new());
-        } else if known.start_count != start_count || number - 1 > known.last {
+        } else if known.start_count != start_count || previous > known.last {
             *known = new(std::mem::take(&mut known.volumes));
         }
         if number > known.last {

@@ -5,7 +5,7 @@
 
 use super::request::Request;
 use crate::refused::Refused;
-use quoin_cluster::{Feature, RefusalKind, State, Volume};
+use quoin_cluster::{RefusalKind, State, Volume};
 use quoin_types::identity::{Certified, Principal, Role};
 use quoin_types::{NodeId, SnapshotId, VolumeId};
 use std::fmt;
@@ -122,9 +122,9 @@ impl Caller {
     }
 
     /// The name that its changes leave in the events. What gateways and storage nodes do is the cluster's own work.
-    pub(super) fn actor(&self, state: &State) -> String {
+    pub(super) fn actor(&self) -> String {
         let operator = self.principal().filter(|principal| Audience::Controllers.has(principal.role));
-        operator.filter(|_| state.supports(Feature::Actors)).map(Principal::to_string).unwrap_or_default()
+        operator.map(Principal::to_string).unwrap_or_default()
     }
 
     /// Whether it may call a method that has this audience.
@@ -240,8 +240,7 @@ impl Caller {
         let has_it = |own: &&Volume| {
             own.access.admits(&gateway) || own.attachment.as_ref().is_some_and(|at| at.gateway == gateway)
         };
-        let is_guard_known = volume.retained.is_none() || state.supports(Feature::RetainedGuards);
-        let is_admitted = volume.access.admits(&gateway) && is_guard_known;
+        let is_admitted = volume.access.admits(&gateway);
         let is_held = volume.snapshot(snapshot).is_some_and(|snapshot| !snapshot.holds.is_empty());
         if is_admitted || is_held || state.volumes_watched_by(&gateway).filter(has_it).any(inherits) {
             return Ok(());

@@ -6,10 +6,12 @@ use super::access::Caller;
 use super::request::{AdmitManager, Answer, Call, ConfirmMembers, Ticket};
 use crate::peers::Introduction;
 use crate::shared::Newcomer;
-use quoin_cluster::commands::{Note, RaiseFormat, RecordAuthority, RelocateManager, RenameCluster, Upgrade};
-use quoin_cluster::{Command, Feature, Format, RequestId, State};
-use quoin_types::{DirectoryId, HistoryId, Moment};
-use std::collections::BTreeMap;
+use quoin_cluster::commands::{
+    InitCluster, Note, OpenSnapshotReserve, RaiseFormat, RecordAuthority, RelocateManager, RenameCluster,
+    Upgrade,
+};
+use quoin_cluster::{Command, Format, RequestId, State};
+use quoin_types::{ClusterId, DirectoryId, HistoryId, Moment};
 use std::time::Duration;
 
 /// The ticket of the leader's own requests.
@@ -22,8 +24,7 @@ impl Member {
     pub(super) fn announce_leadership(&mut self) -> Option<Command> {
         let term = self.term();
         let is_new = std::mem::replace(&mut self.announced_term, term) != term;
-        let state = self.shared.state();
-        (is_new && state.supports(Feature::MoreEvents)).then(|| {
+        is_new.then(|| {
             let subject = self.config.id.to_string();
             let text = format!("manager {subject} became the leader");
             Note { kind: "leader_changed".to_owned(), subject, text, always: true }.into()
@@ -33,54 +34,56 @@ impl Member {
     /// Gives the configured name to a cluster that has none.
     pub(super) fn name_cluster(&self) -> Option<Command> {
         let name = self.config.cluster_name.as_ref()?;
-        let state = self.shared.state();
-        (state.supports(Feature::ClusterName) && state.chosen_name().is_none())
+        self.shared
+            .state()
+            .chosen_name()
+            .is_none()
             .then(|| RenameCluster { name: name.clone(), unless_named: true }.into())
     }
 
+    /// The next command that raises a state which an earlier version has left. It does not wait for members that are
+    /// away, because none that is too old for [`Format::BASE`] can take part again.
+    pub(super) fn raise_state(&mut self) -> Command {
+        let state = self.shared.state();
+        if state.cluster_id().is_none() {
+            let managers = self.config.members.clone();
+            return InitCluster { cluster_id: ClusterId(self.random.bytes_16()), managers }.into();
+        }
+        let members = state.managers().keys().copied();
+        if state.format() == Format::V4 {
+            let directory = |id: u64| match self.peers.holder(id, &state) {
+                _ if Some(id) == self.identity.member => (id, self.identity.directory),
+                Some((_, who)) => (id, who.directory),
+                // It is away, or has lost its directory. With an id that no directory has, it will be readmitted.
+                None => (id, DirectoryId(self.random.bytes_16())),
+            };
+            let directories = members.map(directory).collect();
+            return Upgrade { history: HistoryId(self.random.bytes_16()), directories }.into();
+        }
+        if state.format() < Format::BASE {
+            return RaiseFormat { format: Format::BASE, members: members.collect() }.into();
+        }
+        OpenSnapshotReserve.into()
+    }
+
     /// The next command about the managers: it records a newer format once all know it, or a new address.
-    pub(super) fn manager_duties(&mut self) -> Option<Command> {
-        let unused_id = self.random.bytes_16();
+    pub(super) fn manager_duties(&self) -> Option<Command> {
         let state = self.shared.state();
         let holder = |id: u64| self.peers.holder(id, &state);
-        if state.supports(Feature::Directories) {
-            let knows_newest = |id: &u64| {
-                Some(*id) == self.identity.member
-                    || holder(*id).is_some_and(|(_, who)| who.format >= Format::NEWEST as u32)
-            };
-            if state.format() < Format::NEWEST && state.managers().keys().all(knows_newest) {
-                let members = state.managers().keys().copied().collect();
-                return Some(RaiseFormat { format: Format::NEWEST, members }.into());
-            }
-            return state.managers().iter().find_map(|(id, manager)| {
-                let address =
-                    if Some(*id) == self.identity.member { self.peers.own_address() } else { holder(*id)?.0 };
-                let moved = address != manager.address && !address.is_empty();
-                moved.then(|| RelocateManager { id: *id, address: address.to_owned() }.into())
-            });
-        }
-        let directory = |id: u64| {
-            if Some(id) == self.identity.member {
-                return Some(self.identity.directory);
-            }
-            if let Some((_, who)) = holder(id) {
-                return (who.format >= Feature::Directories.since() as u32).then_some(who.directory);
-            }
-            // It has lost its directory and waits to be admitted. The state gets an id that no directory has, and the
-            // member is rejoined.
-            let manager = state.managers().get(&id)?;
-            let has_lost = |(at, who): (&str, &Introduction)| at == manager.address && who.number == id;
-            self.peers.waiting().any(has_lost).then(|| {
-                let mut lost = unused_id;
-                lost[..8].copy_from_slice(&id.to_le_bytes());
-                DirectoryId(lost)
-            })
+        let knows_newest = |id: &u64| {
+            Some(*id) == self.identity.member
+                || holder(*id).is_some_and(|(_, who)| who.format >= Format::NEWEST as u32)
         };
-        let directories: Option<BTreeMap<u64, DirectoryId>> =
-            state.managers().keys().map(|id| Some((*id, directory(*id)?))).collect();
-        let directories = directories.filter(|known| known.keys().copied().eq(self.consensus.voters()))?;
-        drop(state);
-        Some(Upgrade { history: HistoryId(self.random.bytes_16()), directories }.into())
+        if state.format() < Format::NEWEST && state.managers().keys().all(knows_newest) {
+            let members = state.managers().keys().copied().collect();
+            return Some(RaiseFormat { format: Format::NEWEST, members }.into());
+        }
+        state.managers().iter().find_map(|(id, manager)| {
+            let address =
+                if Some(*id) == self.identity.member { self.peers.own_address() } else { holder(*id)?.0 };
+            let moved = address != manager.address && !address.is_empty();
+            moved.then(|| RelocateManager { id: *id, address: address.to_owned() }.into())
+        })
     }
 
     /// Records a CA that all managers have, if the state has none, or none whose key a manager has.
@@ -90,7 +93,7 @@ impl Member {
         let own = self.config.authorities.iter().map(|authority| &authority.id);
         let others = state.managers().keys().filter_map(|id| self.peers.holder(*id, &state));
         let mut all = own.chain(others.flat_map(|(_, who)| &who.authorities));
-        if !state.supports(Feature::Identities) || all.any(|id| trust.has_authority(id)) {
+        if all.any(|id| trust.has_authority(id)) {
             return None;
         }
         let first = (*self.peers.shared_authorities(self.identity.member?, &state).first()?).clone();
@@ -154,10 +157,7 @@ impl Member {
     /// Readmits a member that has lost its directory and is still at its address, and finishes what another
     /// leader began. The old member cannot come back: its address answers with another directory.
     pub(super) fn admit_newcomers(&mut self, now: Moment) {
-        if self.is_in_progress(OWN_TICKET)
-            || self.changes_managers()
-            || !self.shared.state().supports(Feature::Directories)
-        {
+        if self.is_in_progress(OWN_TICKET) || self.changes_managers() {
             return;
         }
         let request = {

@@ -4,15 +4,15 @@ use super::Member;
 use super::access::{Audience, Caller};
 use super::admission::OWN_TICKET;
 use super::request::{Answer, Call, Effect, Reply, Ticket};
-use super::step::{Context, Next, Step, TIME_TO_ANSWER, Trigger, Until, check_format};
+use super::step::{Context, Next, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::duties::CHECKS_PER_HEARTBEAT;
 use crate::leader::Leader;
 use crate::live::{AwaitedView, Surroundings};
 use crate::raft::{RaftAnswer, Token};
 use crate::refused::Refused;
-use quoin_cluster::commands::{BeginChange, ChangeHealth, InitCluster, RecordMember};
+use quoin_cluster::commands::{BeginChange, ChangeHealth, InitCluster, RaiseFormat, RecordMember};
 use quoin_cluster::{Cause, Command, Outcome, Proposal, RequestId, State};
-use quoin_types::{ClusterId, Moment, VolumeId};
+use quoin_types::{Moment, VolumeId};
 use std::collections::BTreeSet;
 
 /// A request in progress.
@@ -123,7 +123,7 @@ impl Member {
             }
             Step::Change(change) => {
                 let (token, request) = (self.token_for(waiter), RequestId(self.random.bytes_16()));
-                let actor = call.caller.actor(&self.shared.state());
+                let actor = call.caller.actor();
                 self.consensus.change_member(token, request, actor, &change, now);
                 token
             }
@@ -224,9 +224,12 @@ impl Member {
         command: Command,
         now: Moment,
     ) -> Result<Token, Refused> {
-        check_format(command.needs(), &self.shared.state(), &self.peers)?;
+        if command.needs() > self.shared.state().format() {
+            let hint = "upgrade all managers first, and start those that are not running";
+            return Err(Refused::precondition("manager_too_old", "a manager runs an older version", hint));
+        }
         let (token, unix_ms) = (self.token_for(waiter), (self.config.wall_clock)());
-        let actor = caller.actor(&self.shared.state());
+        let actor = caller.actor();
         self.consensus.propose(token, &Proposal { request, unix_ms, actor, command }, now);
         Ok(token)
     }
@@ -238,6 +241,16 @@ impl Member {
                 self.duties_in_flight -= 1;
                 if matches!(answer, RaftAnswer::Applied(Ok(_))) {
                     log_done(&command, &self.shared.state());
+                    // Everything else has waited for this step.
+                    if matches!(
+                        command,
+                        Command::InitCluster(_)
+                            | Command::Upgrade(_)
+                            | Command::RaiseFormat(_)
+                            | Command::OpenSnapshotReserve(_)
+                    ) {
+                        self.duties_at = now;
+                    }
                 }
             }
             Some(Waiter::Job(ticket)) => {
@@ -319,27 +332,9 @@ impl Member {
             self.waiters.values().all(|waiter| matches!(waiter, Waiter::Job(_))),
             "duties must see the effects of their last commands"
         );
-        self.admit_newcomers(now);
-        self.shared.sample_usage(now);
         self.duties_at = now + self.config.heartbeat_interval / CHECKS_PER_HEARTBEAT;
-        let commands = if self.shared.state().cluster_id().is_some() {
-            let (unix_ms, are_managers_full) =
-                ((self.config.wall_clock)(), self.full_managers(now).is_some());
-            let surroundings = Surroundings { unix_ms, are_managers_full };
-            self.shared.leader(now).live.set_manager_hosts(&self.hosts);
-            let own_clock = self.identity.member.map(|own| (own, 0));
-            let clocks = std::mem::take(&mut self.clocks).into_iter().chain(own_clock);
-            self.shared.leader(now).live.hear_manager_clocks(clocks);
-            let mut due = self.shared.leader(now).due(&self.shared.state(), surroundings);
-            due.extend(self.announce_leadership());
-            due.extend(self.manager_duties());
-            due.extend(self.name_cluster());
-            due.extend(self.record_authority());
-            due
-        } else {
-            let managers = self.config.members.clone();
-            vec![InitCluster { cluster_id: ClusterId(self.random.bytes_16()), managers }.into()]
-        };
+        let is_raised = self.shared.state().is_raised();
+        let commands = if is_raised { self.due_commands(now) } else { vec![self.raise_state()] };
         for command in commands {
             let request = RequestId(self.random.bytes_16());
             match self.propose(Waiter::Duty(command.clone()), request, &Caller::Leader, command, now) {
@@ -350,6 +345,23 @@ impl Member {
             }
         }
     }
+
+    fn due_commands(&mut self, now: Moment) -> Vec<Command> {
+        self.admit_newcomers(now);
+        self.shared.sample_usage(now);
+        let (unix_ms, are_managers_full) = ((self.config.wall_clock)(), self.full_managers(now).is_some());
+        let surroundings = Surroundings { unix_ms, are_managers_full };
+        self.shared.leader(now).live.set_manager_hosts(&self.hosts);
+        let own_clock = self.identity.member.map(|own| (own, 0));
+        let clocks = std::mem::take(&mut self.clocks).into_iter().chain(own_clock);
+        self.shared.leader(now).live.hear_manager_clocks(clocks);
+        let mut due = self.shared.leader(now).due(&self.shared.state(), surroundings);
+        due.extend(self.announce_leadership());
+        due.extend(self.manager_duties());
+        due.extend(self.name_cluster());
+        due.extend(self.record_authority());
+        due
+    }
 }
 
 /// Logs a duty's command that was carried out.
@@ -357,6 +369,9 @@ fn log_done(command: &Command, state: &State) {
     match command {
         Command::InitCluster(InitCluster { cluster_id, .. }) => {
             tracing::info!(%cluster_id, "the cluster is initialised");
+        }
+        Command::RaiseFormat(RaiseFormat { format, .. }) => {
+            tracing::info!(format = *format as u32, "the format of the managers' state is raised");
         }
         Command::ChangeHealth(ChangeHealth { changes, .. }) => {
             for change in changes {
@@ -401,7 +416,7 @@ mod tests {
             naming: Naming::default(),
             cluster_name: None,
             wall_clock: || 0,
-            version: String::new(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             authorities: Vec::new(),
         };
         let mut member = Member::open(config, directory, Moment::ZERO).unwrap();

@@ -112,7 +112,11 @@ impl ManagerList<'_> {
                 .map_or(u64::MAX, |silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
             behind: applied - applied_index,
             replaces: former.map(|(_, former)| directory(former)).unwrap_or_default(),
-            detail: if lacks_room { FULL.to_owned() } else { String::new() },
+            detail: match self.peers.too_old_at(&manager.address) {
+                Some(refused) => refused.message.clone(),
+                None if lacks_room => FULL.to_owned(),
+                None => String::new(),
+            },
             version: if is_this { self.config.version.clone() } else { self.version_at(&manager.address) },
         }
     }

@@ -77,7 +77,8 @@ impl Member {
         let Greeted::Answer(answer) = greeted else { return };
         let is_trusted = self.peers.configured().values().any(|peer| peer == address)
             || self.shared.state().managers().values().any(|member| member.address == address);
-        if let Some(history) = answer.newest_history.clone().filter(|_| is_trusted) {
+        let counts = is_trusted && self.peers.too_old_at(address).is_none();
+        if let Some(history) = answer.newest_history.clone().filter(|_| counts) {
             self.shared.hear_of(history);
         }
     }
@@ -96,17 +97,13 @@ impl Member {
     /// Takes the result of a greeting that this member sent to an address.
     pub fn greeted(&mut self, address: &str, greeted: &Greeted, now: Moment) {
         self.must_recheck = true;
-        self.compare_histories(address, greeted);
-        match greeted {
-            Greeted::Answer(answer) => {
-                self.versions.insert(address.to_owned(), answer.version.clone());
-                let host = answer.host.clone().unwrap_or_default();
-                self.hosts.insert(address.to_owned(), Host::reported(&host.machine, &host.name));
-            }
-            Greeted::Older => drop(self.versions.remove(address)),
-            Greeted::Silent => {}
+        if let Greeted::Answer(answer) = greeted {
+            self.versions.insert(address.to_owned(), answer.version.clone());
+            let host = answer.host.clone().unwrap_or_default();
+            self.hosts.insert(address.to_owned(), Host::reported(&host.machine, &host.name));
         }
         let learned = self.peers.found(address, greeted, &self.identity, &self.shared.state(), now);
+        self.compare_histories(address, greeted);
         let result = match learned {
             Learned::Nothing => Ok(()),
             Learned::Start(directory, start) => {
@@ -133,6 +130,10 @@ impl Member {
                 self.leave()
             }
             Learned::Admitted(admission) => self.join(admission),
+            Learned::TooOld(refused) => {
+                tracing::error!("{}", refused.message);
+                Ok(())
+            }
         };
         self.failure = self.failure.take().or(result.err());
         if self.has_founded {

@@ -80,7 +80,7 @@ pub struct MemberConfig {
     pub cluster_name: Option<String>,
     /// The wall clock, in milliseconds since 1970. It is shown to people, and policies follow it.
     pub wall_clock: fn() -> u64,
-    /// The program's version. It is only shown to people.
+    /// The program's version. Other managers refuse one that is too old.
     pub version: String,
     /// The CAs whose keys its shell has. If there are any, a cluster that it founds is secure.
     pub authorities: Vec<v1::Authority>,
@@ -324,9 +324,9 @@ impl Member {
         self.shared.leadership.borrow().leader
     }
 
-    /// Whether this member leads an initialised cluster, and so answers requests.
+    /// Whether this member leads and has raised the state, and so answers requests.
     pub fn leads(&self) -> bool {
-        self.consensus.is_leading() && self.shared.state().cluster_id().is_some()
+        self.consensus.is_leading() && self.shared.state().is_raised()
     }
 
     /// Raft's term.

@@ -66,7 +66,7 @@ impl Member {
                 cluster_id: state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
                 message: message.bytes,
                 process: peers.process().0.to_vec(),
-                for_process: route.process.map(|process| process.0.to_vec()).unwrap_or_default(),
+                for_process: route.process.0.to_vec(),
                 lacks_room,
                 message_bytes: 0,
                 unix_ms,

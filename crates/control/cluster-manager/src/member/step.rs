@@ -12,7 +12,7 @@ use crate::peers::Peers;
 use crate::raft::{Consensus, MemberChange};
 use crate::refused::Refused;
 use crate::view::View;
-use quoin_cluster::{ClusterTime, Command, Format, Manager, Outcome, Refusal, RefusalKind, RequestId, State};
+use quoin_cluster::{ClusterTime, Command, Outcome, Refusal, RefusalKind, RequestId, State};
 use quoin_types::{Moment, NodeId, SnapshotId, VolumeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -187,25 +187,6 @@ impl Context<'_> {
     pub(super) fn view(&self) -> View<'_> {
         self.duties.view(self.state, self.live)
     }
-
-    /// Refuses a request that needs a format which not every manager knows yet. Commands are checked without this.
-    pub(super) fn require(&self, format: Format) -> Result<(), Refused> {
-        check_format(format, self.state, self.peers)
-    }
-}
-
-pub(super) fn check_format(format: Format, state: &State, peers: &Peers) -> Result<(), Refused> {
-    if state.format() >= format {
-        return Ok(());
-    }
-    let is_older = |manager: &&Manager| {
-        let who = peers.manager_at(&manager.address);
-        peers.is_older(&manager.address) || who.is_some_and(|who| who.format < format as u32)
-    };
-    let older = state.managers().values().find(is_older);
-    let who = older.map_or_else(|| "a manager".to_owned(), |older| format!("manager {}", older.number));
-    let hint = "upgrade all managers first, and start those that are not running";
-    Err(Refused::precondition("manager_too_old", format!("{who} runs an older version"), hint))
 }
 
 /// The command's outcome is of another kind than expected: the request's id was used before, for another request.

@@ -24,8 +24,8 @@ pub(crate) enum Obstacle {
     Searching,
     /// A peer does not answer.
     Silent { number: u64, address: String },
-    /// A peer runs a version that does not greet.
-    Older { number: u64 },
+    /// A peer is too old, as this text says.
+    TooOld(String),
     /// A cluster exists and has not taken this manager in. Another peer may have to answer first.
     Cluster { number: u64, silent: Option<u64> },
     /// A peer is not a member, but its directory is not empty.
@@ -53,7 +53,7 @@ impl fmt::Display for Obstacle {
             Obstacle::Silent { number, address } => {
                 write!(f, "manager {number} does not answer at {address}: start it")
             }
-            Obstacle::Older { number } => write!(f, "manager {number} runs an older version: upgrade it"),
+            Obstacle::TooOld(why) => f.write_str(why),
             Obstacle::Cluster { number, silent: None } => write!(
                 f,
                 "manager {number} belongs to a cluster, which readmits this one once it has a leader; if this is a new manager, \
@@ -165,7 +165,7 @@ impl Peers {
         let Some(contact) = self.contacts.get(address) else { return Err(Obstacle::Searching) };
         let who = match &contact.found {
             Found::Manager(who) if now.since(contact.at) <= self.tick * TICKS_BETWEEN * 3 => who,
-            Found::Older => return Err(Obstacle::Older { number }),
+            Found::TooOld(refused) => return Err(Obstacle::TooOld(refused.message.clone())),
             Found::Manager(_) | Found::Outdated | Found::Nobody => return Err(silent()),
         };
         if who.number != number {

@@ -54,8 +54,6 @@ pub(super) struct AboutUs {
 pub enum Greeted {
     /// A manager answered with this.
     Answer(Box<v1::Greeting>),
-    /// A manager answered that it does not greet, because its version is older.
-    Older,
     /// Nobody answered.
     Silent,
 }

@@ -12,8 +12,10 @@ pub use greeting::Greeted;
 pub(crate) use greeting::{Admission, Introduction};
 
 use crate::identity::{Identity, Start, start_to_message};
+use crate::refused::Refused;
+use crate::versions;
 use quoin_api::v1;
-use quoin_cluster::{Feature, Format, State};
+use quoin_cluster::{Format, State};
 use quoin_types::{ClusterId, DirectoryId, InstanceId, Moment};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,8 +35,8 @@ enum Found {
     Manager(Introduction),
     /// A manager whose directory is at an earlier start than the last one known: a copy, or one that was rolled back.
     Outdated,
-    /// A manager whose version does not greet.
-    Older,
+    /// A manager that is too old. Nothing that it says counts, and it gets no raft messages.
+    TooOld(Refused),
     Nobody,
 }
 
@@ -55,8 +57,8 @@ struct Contact {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Route {
     pub(crate) address: String,
-    /// The process it is meant for; `None` for members that do not greet.
-    pub(crate) process: Option<InstanceId>,
+    /// The process it is meant for.
+    pub(crate) process: InstanceId,
 }
 
 /// What follows from an answer.
@@ -71,6 +73,8 @@ pub(crate) enum Learned {
     Removed,
     /// The cluster has made this directory a member.
     Admitted(Admission),
+    /// The manager there is too old, which was not known.
+    TooOld(Refused),
 }
 
 /// The managers that this one knows.
@@ -263,7 +267,8 @@ impl Peers {
                 directory: who.directory.0.to_vec(),
             });
             let is_of_cluster = identity.history.is_some() && who.history == identity.history;
-            answer.removed = is_of_cluster && who.member.is_some_and(|member| is_gone(member, state));
+            answer.removed = (is_of_cluster && who.member.is_some_and(|member| is_gone(member, state)))
+                || was_left_out(&who, state);
             self.hear_of(&who, state, now);
         }
         answer
@@ -298,22 +303,24 @@ impl Peers {
     ) -> Learned {
         let message = match greeted {
             Greeted::Answer(message) => Some(message),
-            Greeted::Older | Greeted::Silent => None,
+            Greeted::Silent => None,
         };
         let who = message.and_then(|message| greeting::read(message));
         let is_outdated = |who: &Introduction| {
             identity.known.get(&who.directory).is_some_and(|known| who.start.is_before(*known))
         };
-        let found = match (who, greeted) {
-            (Some(who), _) if is_outdated(&who) => Found::Outdated,
-            (Some(who), _) => Found::Manager(who),
-            (None, Greeted::Older) => Found::Older,
-            (None, _) => Found::Nobody,
+        let peer = format_args!("the manager at {address}");
+        let refused = message.and_then(|message| versions::check(peer, &message.version).err());
+        let found = match (refused, who) {
+            (Some(refused), _) => Found::TooOld(refused),
+            (None, Some(who)) if is_outdated(&who) => Found::Outdated,
+            (None, Some(who)) => Found::Manager(who),
+            (None, None) => Found::Nobody,
         };
         // One answer may have been lost.
         if found == Found::Nobody
             && let Some(known) = self.contacts.get_mut(address)
-            && matches!(known.found, Found::Manager(_))
+            && matches!(known.found, Found::Manager(_) | Found::TooOld(_))
             && known.silent + 1 < CHECKS_UNTIL_GONE
         {
             (known.silent, known.looked) = (known.silent + 1, now);
@@ -327,7 +334,11 @@ impl Peers {
         if identity.member.is_none() && same.is_none() {
             self.tell_peers(now);
         }
-        let (Found::Manager(who), Some(message)) = (found, message) else { return Learned::Nothing };
+        let (who, message) = match (found, message) {
+            (Found::Manager(who), Some(message)) => (who, message),
+            (Found::TooOld(refused), _) if same.is_none() => return Learned::TooOld(refused),
+            _ => return Learned::Nothing,
+        };
         let about = greeting::about_us(message);
         let this = Start { count: identity.starts, process: self.process };
         // Starts are noted only for members. If this directory is not one and a start of it is known, it
@@ -359,7 +370,7 @@ impl Peers {
     pub(crate) fn manager_at(&self, address: &str) -> Option<&Introduction> {
         match &self.contacts.get(address)?.found {
             Found::Manager(who) => Some(who),
-            Found::Outdated | Found::Older | Found::Nobody => None,
+            Found::Outdated | Found::TooOld(_) | Found::Nobody => None,
         }
     }
 
@@ -370,9 +381,9 @@ impl Peers {
         contact.is_some_and(|contact| contact.silent == 0 && now.since(contact.at) <= patience)
     }
 
-    /// Whether a manager of an older version answers at an address.
-    pub(crate) fn is_older(&self, address: &str) -> bool {
-        self.contacts.get(address).is_some_and(|contact| contact.found == Found::Older)
+    /// The refusal of the manager at an address, if that is too old.
+    pub(crate) fn too_old_at(&self, address: &str) -> Option<&Refused> {
+        if let Found::TooOld(refused) = &self.contacts.get(address)?.found { Some(refused) } else { None }
     }
 
     /// Which manager has a member's directory, and where: at the registered address, or elsewhere if the directory has
@@ -413,14 +424,8 @@ impl Peers {
 
     /// Where a message for a member goes; `None` while it is not known which process that is.
     pub(crate) fn route(&self, member: u64, state: &State) -> Option<Route> {
-        if let Some((address, who)) = self.holder(member, state) {
-            return Some(Route { address: address.to_owned(), process: Some(who.start.process) });
-        }
-        // Members of format 4 may not greet. They are at their configured addresses.
-        let registered = || state.managers().get(&member).map(|manager| &manager.address);
-        let address = self.peers.get(&member).or_else(registered)?;
-        let before_greetings = !state.supports(Feature::Directories);
-        before_greetings.then(|| Route { address: address.clone(), process: None })
+        let (address, who) = self.holder(member, state)?;
+        Some(Route { address: address.to_owned(), process: who.start.process })
     }
 
     /// Whether a message comes from a member, and is meant for this process. An unknown sender's address is checked.
@@ -436,15 +441,9 @@ impl Peers {
         if is_stranger || identity.member == Some(envelope.from) {
             return false;
         }
-        // Members of format 4 may not greet. The configured managers count as members.
-        let before_greetings = identity.history.is_none() && !state.supports(Feature::Directories);
-        if before_greetings && !self.peers.contains_key(&envelope.from) {
-            return false;
-        }
-        if before_greetings && envelope.process.is_empty() {
-            return true;
-        }
-        if is_gone(envelope.from, state) {
+        // In format 4, the configured managers count as members.
+        let is_configured_only = identity.history.is_none() && state.history().is_none();
+        if (is_configured_only && !self.peers.contains_key(&envelope.from)) || is_gone(envelope.from, state) {
             return false;
         }
         let holder = self.holder(envelope.from, state);
@@ -472,8 +471,16 @@ impl Peers {
 /// Whether a member was removed. Ids are never reused, so an id that was given out and belongs to nobody is a removed
 /// member's.
 fn is_gone(member: u64, state: &State) -> bool {
-    let is_known = state.supports(Feature::Directories) && state.cluster_id().is_some();
-    is_known && member < state.next_manager() && !state.managers().contains_key(&member)
+    state.history().is_some() && member < state.next_manager() && !state.managers().contains_key(&member)
+}
+
+/// Whether a member was away when the state was raised from format 4, so that the state does not have its directory. It
+/// has to leave, and is then readmitted like one that has lost its directory.
+fn was_left_out(who: &Introduction, state: &State) -> bool {
+    let recorded = who.member.and_then(|member| state.managers().get(&member)?.directory);
+    (who.cluster_id.is_none() || who.cluster_id == state.cluster_id())
+        && (who.history.is_none() || who.history == state.history())
+        && recorded.is_some_and(|directory| directory != who.directory)
 }
 
 fn is_member_at(state: &State, address: &str) -> bool {

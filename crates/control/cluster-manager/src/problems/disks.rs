@@ -15,7 +15,7 @@ const COPIES_SAMPLED: usize = 64;
 /// A disk that keeps failing. It may still have the only good copy of some block, so the advice is never to replace or
 /// remove it: a drain drops no copy before the new one is complete.
 pub(super) fn failing(view: &View<'_>, node: &Node) -> Option<Problem> {
-    let errors = view.live.disk_record(node).filter(|record| record.failing)?.errors?;
+    let errors = view.live.disk_record(node).errors.filter(|_| node.disk_record.is_failing)?;
     let name = &node.name;
     let fact = format!("the disk of storage node {name} keeps failing: it has had {errors}; ");
     let clear = |before: &str| {

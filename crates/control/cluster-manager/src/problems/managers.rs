@@ -13,7 +13,10 @@ pub(super) fn find(manager: &v1::Manager) -> Option<Finding> {
         |what: &str| (Rank::Endangered, format!("manager {} ({}){what}", manager.id, manager.address).into());
     match manager.role() {
         v1::ManagerRole::Waiting => None,
-        _ if !manager.reachable => Some(subject.has_while_absent(problem(" does not answer"))),
+        _ if !manager.reachable => {
+            let why = if manager.detail.is_empty() { String::new() } else { format!(": {}", manager.detail) };
+            Some(subject.has_while_absent(problem(&format!(" does not answer{why}"))))
+        }
         v1::ManagerRole::Joining => {
             Some(subject.has(problem(" is joining the cluster, and has no vote yet")))
         }

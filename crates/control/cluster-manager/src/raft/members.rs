@@ -8,7 +8,7 @@ use super::pending::Token;
 use super::store::StoreError;
 use prost::Message as _;
 use quoin_api::v1;
-use quoin_cluster::{Feature, Manager, Outcome, RequestId, commands};
+use quoin_cluster::{Format, Manager, Outcome, RequestId, commands};
 use quoin_types::{DirectoryId, Moment};
 use raft::eraftpb::{
     ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType,
@@ -154,7 +154,7 @@ impl Consensus {
                 state.on_behalf_of(&about.actor, |state| commands::put_manager(state, about.member, manager));
             }
             // Before format 5, the state has the first members as they were configured, whoever votes.
-            if state.supports(Feature::Directories) {
+            if state.format() >= Format::V5 {
                 state.on_behalf_of(&about.actor, |state| commands::keep_managers(state, &all));
             }
         });

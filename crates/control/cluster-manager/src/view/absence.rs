@@ -128,7 +128,7 @@ impl View<'_> {
                 Process::Mover(name) => message.movers.push(name.clone()),
             }
         }
-        message.maintenance_owner = self.live.maintenance_owner(self.state, &machine.processes);
+        message.maintenance_owner = Some(self.live.maintenance_owner(self.state, &machine.processes));
         let mut nodes = machine.nodes().map(|id| &self.state.nodes()[&id]);
         let nodes_work = nodes.all(|node| {
             node.health.is_online() && self.fault_of(node).is_none() && !self.has_cut_link(node.id)

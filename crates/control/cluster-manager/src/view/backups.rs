@@ -26,7 +26,7 @@ pub(crate) fn awaits_snapshot(state: &State, job: &Job) -> bool {
 }
 
 pub(crate) fn can_do(mover: &MoverReport, job: &Job) -> bool {
-    mover.kinds.contains(&job.task.kind()) && mover.has_open(job.repository_id)
+    mover.has_open(job.repository_id)
 }
 
 /// All the attempts that a mover is to make.

@@ -2,7 +2,7 @@
 
 use super::View;
 use crate::live::Presence;
-use quoin_cluster::{Candidate, Feature, Mode, Node, Process};
+use quoin_cluster::{Candidate, Mode, Node, Process};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 
@@ -68,10 +68,7 @@ impl View<'_> {
                     let may_stop = live.is_in_maintenance(state, &Process::Node(node.id));
                     candidates.in_maintenance.extend(may_stop.then_some(node.id));
                     candidates.unprobed += usize::from(duties.probes.is_pending(live, node));
-                    // Candidates go into the log, and older managers would place copies without the limit.
-                    let limit =
-                        report.replica_limit.as_ref().filter(|_| state.supports(Feature::ReplicaLimits));
-                    let replicas_max = limit.map(|limit| limit.max);
+                    let replicas_max = report.replica_limit.as_ref().map(|limit| limit.max);
                     candidates.online.push(Candidate { node: node.id, free_bytes, replicas_max });
                 }
                 (Presence::Online | Presence::Unknown, _) => candidates.unknown += 1,

@@ -80,9 +80,6 @@ pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String>
     if view.state.last_resorts_on(node).next().is_some() {
         return Some("it cannot be rebuilt on a new disk".to_owned());
     }
-    if !view.state.awaits_new_disk(node) {
-        return Some("not all cluster managers are upgraded".to_owned());
-    }
     // Of an absent node, only the operator knows whether its disk can still be read.
     if node.health.is_online()
         && let Some(volume) = needing_its_blocks(view, node)

@@ -2,17 +2,14 @@
 //! volume can be opened with whichever is there then.
 
 use super::View;
-use quoin_cluster::{ChangeStage, Feature, Reason, Replica, Segment, Volume, VolumeStage};
+use quoin_cluster::{Reason, Replica, Segment, Volume, VolumeStage};
 use quoin_types::ReplicaRole;
 
 impl View<'_> {
     /// Whether the segment's configuration lets this copy continue alone: it is one of two voters, and votes in both halves
     /// of a joint configuration.
     pub(crate) fn may_be_left_alone(&self, segment: &Segment, copy: &Replica) -> bool {
-        let is_joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
-        segment.voters().count() == 2
-            && segment.role(copy) == Some(ReplicaRole::Voter)
-            && (!is_joint || self.state.supports(Feature::OutdatedCopies))
+        segment.voters().count() == 2 && segment.role(copy) == Some(ReplicaRole::Voter)
     }
 
     /// H2: whether nothing is known that would keep this copy from continuing alone. Until a gateway has checked it, that

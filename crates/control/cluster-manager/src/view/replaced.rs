@@ -8,7 +8,7 @@ use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::standbys::Standby;
 use quoin_types::VolumeId;
 
-/// In place of a volume, this stands for the look through all series. An older mover takes it for an empty series.
+/// In place of a volume, this stands for the look through all series.
 pub(crate) const ALL_SERIES: VolumeId = VolumeId(u64::MAX);
 
 fn series_of(standby: &Standby) -> String {

@@ -37,7 +37,7 @@ pub(crate) fn orders(state: &State, mover: &MoverReport) -> Vec<v1::RestoreOrder
 }
 
 fn can_serve(mover: &MoverReport, restore: &Restore) -> bool {
-    mover.kinds.contains(&v1::BackupTaskKind::Pin) && mover.has_open(restore.backup.repository_id)
+    mover.has_open(restore.backup.repository_id)
 }
 
 impl View<'_> {

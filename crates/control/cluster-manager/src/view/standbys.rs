@@ -64,10 +64,7 @@ impl View<'_> {
     }
 
     fn lookers(&self, repository: RepositoryId) -> impl Iterator<Item = (InstanceId, &MoverReport)> {
-        let is_able = move |mover: &MoverReport| {
-            mover.kinds.contains(&v1::BackupTaskKind::Announce) && mover.has_open(repository)
-        };
-        self.live.online_movers().filter(move |(_, mover)| is_able(mover))
+        self.live.online_movers().filter(move |(_, mover)| mover.has_open(repository))
     }
 
     /// What a mover has last seen of the series that a standby follows.
@@ -149,7 +146,7 @@ impl View<'_> {
             return Some(format!("copying is held up: {}", fill.detail).into());
         }
         let is_full = match (AdvanceRound { volume: volume.id }).check(self.state) {
-            Err(Refusal::TooManySnapshots(_) | Refusal::SnapshotReserveClosed(_)) => true,
+            Err(Refusal::TooManySnapshots(_)) => true,
             _ => standby.round.is_none() && !self.state.has_snapshot_room(volume),
         };
         if is_full {

@@ -29,7 +29,7 @@ impl Codec<bool> for Purpose {
 }
 
 impl Codec<Option<v1::Placement>> for Placement {
-    /// The default is left out, so that older managers meet no field that they do not know.
+    /// The default is left out, so that the state of an older format stays as it was.
     fn to_message(&self) -> Option<v1::Placement> {
         (*self != Self::default()).then(|| v1::Placement { on: self.on.clone(), local: self.local })
     }

@@ -21,7 +21,7 @@ pub struct Attach {
     pub instance: InstanceId,
     /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
     pub expected_epoch: Epoch,
-    /// Whether the gateway can serve a volume with a source. Since format 6.
+    /// Whether the gateway can serve a volume with a source. It is only false in old logs.
     pub knows_sources: bool,
 }
 
@@ -79,8 +79,8 @@ impl AssignSteward {
     }
 }
 
-/// Rule F6: an older gateway would serve zeros instead of what the volume inherits.
-pub fn check_knows_sources(volume: &Volume, gateway: &GatewayId, knows_sources: bool) -> Result<(), Refusal> {
+/// Only an old log has commands that this refuses.
+fn check_knows_sources(volume: &Volume, gateway: &GatewayId, knows_sources: bool) -> Result<(), Refusal> {
     if volume.needs_sources() && !knows_sources {
         Err(Refusal::GatewayLacksSources(gateway.clone()))
     } else {

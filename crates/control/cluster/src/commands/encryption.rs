@@ -2,7 +2,7 @@
 
 use crate::codec::{Codec, CodecError};
 use crate::{Refusal, Rekeying, State, Volume};
-use quoin_types::{GatewayId, VolumeId, WrappedKey};
+use quoin_types::{VolumeId, WrappedKey};
 
 /// Replaces a volume's wrapped key by the same data key under another key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,13 +52,4 @@ impl Rewrap {
 /// The wrapped key of a volume that must be encrypted.
 pub fn key_of(volume: &Volume) -> Result<&WrappedKey, Refusal> {
     volume.settings.wrapped_key.as_ref().ok_or_else(|| Refusal::NotEncrypted(volume.name.clone()))
-}
-
-/// Rule K2: an older gateway would serve ciphertext, and store plain data.
-pub fn check_knows_encryption(volume: &Volume, gateway: &GatewayId, knows: bool) -> Result<(), Refusal> {
-    if volume.is_encrypted() && !knows {
-        Err(Refusal::GatewayLacksEncryption(gateway.clone()))
-    } else {
-        Ok(())
-    }
 }

@@ -6,7 +6,7 @@
 use super::{BeginSnapshot, CommitSnapshot, DeleteSnapshot, Outcome, series};
 use crate::codec::codec;
 use crate::rules::GROUP_MEMBERS_MAX;
-use crate::{Format, Group, GroupStage, Refusal, Snapshot, State, Volume};
+use crate::{Group, GroupStage, Refusal, Snapshot, State, Volume};
 use quoin_api::v1;
 use quoin_types::{SnapshotId, VolumeId};
 use std::collections::BTreeSet;
@@ -169,10 +169,6 @@ pub struct CommitGroup {
 codec!(CommitGroup <=> v1::CommitGroupCommand { members });
 
 impl CommitGroup {
-    pub(super) fn needs(&self) -> Format {
-        self.members.iter().map(CommitSnapshot::needs).fold(Format::V6, Format::max)
-    }
-
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let member = |one: &CommitSnapshot| GroupMember { volume: one.volume, snapshot: one.snapshot };
         let members: Vec<_> = self.members.iter().map(member).collect();

@@ -2,10 +2,10 @@
 //! refused then, but this cannot be: the other site has grown the volume, and may be lost by now.
 
 use super::replicas::finish_growing;
-use super::{Candidate, Command, Outcome, ResizeVolume};
+use super::{Candidate, Outcome, ResizeVolume};
 use crate::codec::codec;
 use crate::planner::placement;
-use crate::{Format, Refusal, Replica, ReplicaState, Segment, State, Volume};
+use crate::{Refusal, Replica, ReplicaState, Segment, State, Volume};
 use quoin_api::v1;
 use quoin_types::ReplicaId;
 
@@ -24,14 +24,9 @@ pub struct GrowStandby {
 codec!(GrowStandby <=> v1::ResizeVolumeCommand { name, size_bytes, candidates });
 
 impl GrowStandby {
-    /// This command, or an ordinary resize if not all managers know it.
-    pub fn or_resize(self, state: &State) -> Command {
-        if state.format() >= Format::V7 { self.into() } else { self.into_resize().into() }
-    }
-
     /// The command that helps a growing volume which waits for nodes that it can do without.
     pub fn unblocking(state: &State, volume: &Volume) -> Option<Self> {
-        let size_bytes = volume.growing_to_bytes.filter(|_| state.format() >= Format::V7)?;
+        let size_bytes = volume.growing_to_bytes?;
         let added = &volume.segments[volume.served_segments().len()..];
         let helps = added.iter().any(|segment| !dispensable(state, volume, segment).is_empty());
         helps.then(|| Self { name: volume.name.clone(), size_bytes, candidates: Vec::new() })

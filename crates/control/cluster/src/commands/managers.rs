@@ -54,7 +54,7 @@ impl InitCluster {
     }
 }
 
-/// Switches to format 5, which every member knows by now. From here on the log may use it.
+/// Switches from format 4 to format 5.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Upgrade {
     /// A random id.
@@ -91,7 +91,7 @@ impl Upgrade {
 pub struct RaiseFormat {
     /// The new format.
     pub format: Format,
-    /// The members that were asked. Refused if the members are others by now.
+    /// The members that are taken to know it. Refused if the members are others by now.
     pub members: BTreeSet<u64>,
 }
 
@@ -125,7 +125,7 @@ impl RelocateManager {
         rules::check_text(address, "address")?;
         let manager = state.managers.get_mut(&id).ok_or(Refusal::OtherManagers)?;
         let machines = state.security.machines.values_mut();
-        // While managers swap addresses, two have the same one. Older versions go by that alone, and all must agree.
+        // While managers swap addresses, two have the same one. Formats before 8 go by that alone.
         let is_its = |number| if state.format < Format::V8 { number > 0 } else { number == manager.number };
         for machine in
             machines.filter(|known| is_its(known.manager) && known.manager_address == manager.address)

@@ -2,7 +2,7 @@
 //! and has a line in the table below.
 //!
 //! `apply` checks everything before it changes anything, so a refused command leaves no trace. It must give the same
-//! result in every version that knows the state's format: a change to what it does needs a [`Feature`](crate::Feature).
+//! result in every version that knows the state's format: a change to what it does needs a `Feature`.
 
 mod attachments;
 mod authorities;
@@ -96,8 +96,7 @@ pub use stranded::*;
 pub use turns::*;
 pub use volumes::*;
 
-use crate::Format::{self, V4, V5, V6, V7, V8};
-use crate::backups::Task;
+use crate::Format::{self, V4, V5};
 use crate::codec::{Codec, CodecError};
 use crate::{Refusal, State, Volume};
 use prost::Message as _;
@@ -105,13 +104,16 @@ use quoin_api::v1::amend_volume_command::Amendment;
 use quoin_api::v1::{self, proposal};
 use quoin_types::{Epoch, InstanceId, NodeId, SnapshotId, VolumeId};
 
-/// Generates [`Command`] with its dispatch and its codec. A line names the struct, its variant in `state.proto`, and the
-/// oldest format whose managers know it. The second group is stored inside `AmendVolumeCommand`.
+/// Generates [`Command`] with its dispatch and its codec. A line names the struct and its variant in `state.proto`, and
+/// then the format that it needs, unless that is [`Format::BASE`]. If that depends on its fields, the line binds the
+/// command: `Name(command) = Stored, command.needs();`. The second group is stored inside `AmendVolumeCommand`.
 macro_rules! commands {
+    (@needs) => { Format::BASE };
+    (@needs $needs:expr) => { $needs };
     (
-        $($name:ident($this:pat) = $stored:ident, $needs:expr;)*
+        $($name:ident $(($this:pat))? = $stored:ident $(, $needs:expr)?;)*
         ---
-        $($amending:ident $(($that:pat))? = $amendment:ident, $amendment_needs:expr;)*
+        $($amending:ident $(($that:pat))? = $amendment:ident $(, $amendment_needs:expr)?;)*
     ) => {
         /// A change of the state.
         #[derive(Clone, PartialEq, Eq, Debug)]
@@ -137,8 +139,8 @@ macro_rules! commands {
             /// The oldest format in which this command may be in the log. A manager that does not know it would stop.
             pub fn needs(&self) -> Format {
                 match self {
-                    $(Self::$name($this) => $needs,)*
-                    $(Self::$amending($($that,)? ..) => $amendment_needs,)*
+                    $(Self::$name($($this,)? ..) => commands!(@needs $($needs)?),)*
+                    $(Self::$amending($($that,)? ..) => commands!(@needs $($amendment_needs)?),)*
                 }
             }
 
@@ -177,132 +179,131 @@ macro_rules! commands {
 }
 
 commands! {
-    InitCluster(_) = InitCluster, V4;
-    // These two are only proposed when every member has said that it knows the next format.
-    Upgrade(_) = Upgrade, V4;
-    RaiseFormat(_) = RaiseFormat, V5;
-    RelocateManager(_) = RelocateManager, V5;
-    Note(_) = Note, V6;
+    InitCluster = InitCluster, V4;
+    Upgrade = Upgrade, V4;
+    RaiseFormat = RaiseFormat, V5;
+    RelocateManager = RelocateManager;
+    Note = Note;
 
-    RegisterNode(command) = RegisterNode, command.needs();
-    ReportReplicas(_) = ReportReplicas, V4;
-    ChangeHealth(_) = ChangeHealth, V4;
-    RecordHosts(_) = RecordHosts, V7;
-    RecordStranded(_) = RecordStranded, V8;
-    RemoveNode(_) = RemoveNode, V5;
-    SetNodeMode(_) = SetNodeMode, V5;
-    LabelNode(_) = LabelNode, V5;
-    RecordDiskErrors(_) = RecordDiskErrors, V8;
-    ClearDiskErrors(_) = ClearDiskErrors, V8;
-    AnnounceMaintenance(command) = AnnounceMaintenance, if command.owner.is_empty() { V5 } else { V8 };
-    AnnounceManagerMaintenance(command) = AnnounceManagerMaintenance, if command.owner.is_empty() { V7 } else { V8 };
+    RegisterNode = RegisterNode;
+    ReportReplicas = ReportReplicas;
+    ChangeHealth = ChangeHealth;
+    RecordHosts = RecordHosts;
+    RecordStranded = RecordStranded;
+    RemoveNode = RemoveNode;
+    SetNodeMode = SetNodeMode;
+    LabelNode = LabelNode;
+    RecordDiskErrors = RecordDiskErrors;
+    ClearDiskErrors = ClearDiskErrors;
+    AnnounceMaintenance = AnnounceMaintenance;
+    AnnounceManagerMaintenance = AnnounceManagerMaintenance;
 
-    CreateVolume(command) = CreateVolume, command.needs();
-    ResizeVolume(command) = ResizeVolume, command.needs();
-    RenameVolume(_) = RenameVolume, V6;
-    DeleteVolume(_) = DeleteVolume, V4;
-    RetainVolume(_) = RetainVolume, V6;
-    CloneVolume(command) = CloneVolume, command.create.needs().max(V6);
-    BeginCloneSnapshot(_) = BeginCloneSnapshot, V6;
-    BeginRollback(_) = BeginRollback, V6;
-    SetQuota(_) = SetQuota, V5;
-    SetOvercommit(_) = SetOvercommit, V5;
-    RenameCluster(_) = RenameCluster, V7;
+    CreateVolume = CreateVolume;
+    ResizeVolume = ResizeVolume;
+    RenameVolume = RenameVolume;
+    DeleteVolume = DeleteVolume;
+    RetainVolume = RetainVolume;
+    CloneVolume = CloneVolume;
+    BeginCloneSnapshot = BeginCloneSnapshot;
+    BeginRollback = BeginRollback;
+    SetQuota = SetQuota;
+    SetOvercommit = SetOvercommit;
+    RenameCluster = RenameCluster;
 
-    SetPolicy(command) = SetPolicy, command.policy.needs();
-    DeletePolicy(_) = DeletePolicy, V6;
-    BeginScheduled(_) = BeginScheduled, V6;
+    SetPolicy = SetPolicy;
+    DeletePolicy = DeletePolicy;
+    BeginScheduled = BeginScheduled;
 
-    Attach(command) = Attach, if command.knows_sources { V6 } else { V4 };
-    Detach(command) = Detach, if command.unless_awaited { V6 } else { V4 };
-    ForceDetach(command) = ForceDetach, if command.revoke { V7 } else { V6 };
-    AssignSteward(command) = AssignSteward, if command.knows_sources { V6 } else { V4 };
-    MarkLossy(_) = MarkLossy, V4;
+    Attach = Attach;
+    Detach = Detach;
+    ForceDetach = ForceDetach;
+    AssignSteward = AssignSteward;
+    MarkLossy = MarkLossy;
 
-    BeginChange(_) = BeginChange, V4;
-    EnterJoint(_) = EnterJoint, V4;
-    FinishChange(_) = FinishChange, V4;
-    AbortChange(_) = AbortChange, V4;
-    Shrink(_) = Shrink, V4;
+    BeginChange = BeginChange;
+    EnterJoint = EnterJoint;
+    FinishChange = FinishChange;
+    AbortChange = AbortChange;
+    Shrink = Shrink;
 
-    BeginSnapshot(_) = BeginSnapshot, V4;
-    CommitSnapshot(command) = CommitSnapshot, command.needs();
-    DeleteSnapshot(_) = DeleteSnapshot, V4;
-    OpenSnapshotReserve(_) = OpenSnapshotReserve, V7;
+    BeginSnapshot = BeginSnapshot;
+    CommitSnapshot = CommitSnapshot;
+    DeleteSnapshot = DeleteSnapshot;
+    OpenSnapshotReserve = OpenSnapshotReserve;
 
-    BeginGroup(_) = BeginGroup, V6;
-    PlaceGroup(_) = PlaceGroup, V6;
-    ReleaseGroup(_) = ReleaseGroup, V6;
-    CommitGroup(command) = CommitGroup, command.needs();
-    FailGroup(_) = FailGroup, V6;
-    DeleteSnapshots(_) = DeleteSnapshots, V6;
+    BeginGroup = BeginGroup;
+    PlaceGroup = PlaceGroup;
+    ReleaseGroup = ReleaseGroup;
+    CommitGroup = CommitGroup;
+    FailGroup = FailGroup;
+    DeleteSnapshots = DeleteSnapshots;
 
-    BeginPin(command) = BeginPin, if command.terms.is_some() { V7 } else { V6 };
-    ReleasePin(_) = ReleasePin, V6;
-    RestoreVolume(command) = RestoreVolume, command.needs();
-    RestoreInPlace(_) = RestoreInPlace, V6;
-    RecordDrill(_) = RecordDrill, V6;
+    BeginPin = BeginPin;
+    ReleasePin = ReleasePin;
+    RestoreVolume = RestoreVolume;
+    RestoreInPlace = RestoreInPlace;
+    RecordDrill = RecordDrill;
 
-    CreateStandby(command) = CreateStandby, command.restore.needs();
-    BeginRound(_) = BeginRound, V6;
-    AdvanceRound(_) = AdvanceRound, V6;
-    GrowStandby(_) = GrowStandby, V7;
-    Promote(_) = Promote, V6;
-    Demote(_) = Demote, V6;
-    WithdrawDemotion(_) = WithdrawDemotion, V8;
-    UndoDemotion(_) = UndoDemotion, V6;
-    DismissNotices(_) = DismissNotices, V6;
+    CreateStandby = CreateStandby;
+    BeginRound = BeginRound;
+    AdvanceRound = AdvanceRound;
+    GrowStandby = GrowStandby;
+    Promote = Promote;
+    Demote = Demote;
+    WithdrawDemotion = WithdrawDemotion;
+    UndoDemotion = UndoDemotion;
+    DismissNotices = DismissNotices;
 
-    BeginBackup(_) = BeginBackup, V6;
-    BeginBackupJob(command) = BeginBackupJob, if matches!(command.task, Task::Expire { .. }) { V7 } else { V6 };
-    BeginAttempt(_) = BeginAttempt, V6;
-    EndAttempt(_) = EndAttempt, V6;
-    AbandonBackupJob(_) = AbandonBackupJob, V6;
+    BeginBackup = BeginBackup;
+    BeginBackupJob = BeginBackupJob;
+    BeginAttempt = BeginAttempt;
+    EndAttempt = EndAttempt;
+    AbandonBackupJob = AbandonBackupJob;
 
-    RecordAuthority(_) = RecordAuthority, V6;
-    AddAuthority(_) = AddAuthority, V6;
-    SwitchAuthority(_) = SwitchAuthority, V6;
-    RetireAuthorities(_) = RetireAuthorities, V6;
-    Require(_) = Require, V6;
-    CreateToken(command) = CreateToken, if command.for_machines || command.managers > 0 { V7 } else { V6 };
-    AdmitMachine(_) = AdmitMachine, V7;
-    AdmitRole(_) = AdmitRole, V7;
-    RemoveMachine(_) = RemoveMachine, V7;
-    DeleteToken(_) = DeleteToken, V6;
-    AdmitMember(_) = AdmitMember, V6;
-    ConfirmMember(_) = ConfirmMember, V6;
-    RecordMember(_) = RecordMember, V7;
-    Revoke(_) = Revoke, V6;
+    RecordAuthority = RecordAuthority;
+    AddAuthority = AddAuthority;
+    SwitchAuthority = SwitchAuthority;
+    RetireAuthorities = RetireAuthorities;
+    Require = Require;
+    CreateToken = CreateToken;
+    AdmitMachine = AdmitMachine;
+    AdmitRole = AdmitRole;
+    RemoveMachine = RemoveMachine;
+    DeleteToken = DeleteToken;
+    AdmitMember = AdmitMember;
+    ConfirmMember = ConfirmMember;
+    RecordMember = RecordMember;
+    Revoke = Revoke;
     ---
-    ModifyVolume(command) = Modify, command.needs();
-    LimitVolume = Limit, V6;
-    Rewrap = Rewrap, V6;
-    DeleteUnused = DeleteUnused, V5;
-    PublishVolume = Publish, V5;
-    WithdrawPublication = WithdrawFrom, V5;
-    FinishFence = FencedByEpoch, V5;
-    FinishSharedFence = FinishSharedFence, V7;
-    NameSuccessor = NameSuccessor, V7;
-    SetContent = SetContent, V5;
-    SetReservations = SetReservations, V5;
-    ClearReservations = ClearReservations, V5;
-    HandOver = HandOverTo, V5;
-    Readmit = Readmit, V6;
-    DropOutdated = DropOutdated, V6;
-    Salvage = Salvage, V6;
-    PlaceAgain(command) = PlaceAgain, if command.left_out.is_empty() { V6 } else { V8 };
-    HoldSnapshot = Hold, V6;
-    RetainUnused = RetainUnused, V6;
-    MarkTrimmed = MarkTrimmed, V6;
-    AbandonClone = AbandonCloneOf, V6;
-    Flatten = Flatten, V6;
-    FinishFill = FinishFill, V6;
-    ForgetSource = ForgetSource, V6;
-    FinishRollback = FinishRollback, V6;
-    RecordReached = RecordReached, V8;
-    FinishAndKeep = FinishAndKeep, V8;
-    BeginComparison = BeginComparisonOfData, V8;
-    EndComparison = EndComparison, V8;
+    ModifyVolume = Modify;
+    LimitVolume = Limit;
+    Rewrap = Rewrap;
+    DeleteUnused = DeleteUnused;
+    PublishVolume = Publish;
+    WithdrawPublication = WithdrawFrom;
+    FinishFence = FencedByEpoch;
+    FinishSharedFence = FinishSharedFence;
+    NameSuccessor = NameSuccessor;
+    SetContent = SetContent;
+    SetReservations = SetReservations;
+    ClearReservations = ClearReservations;
+    HandOver = HandOverTo;
+    Readmit = Readmit;
+    DropOutdated = DropOutdated;
+    Salvage = Salvage;
+    PlaceAgain = PlaceAgain;
+    HoldSnapshot = Hold;
+    RetainUnused = RetainUnused;
+    MarkTrimmed = MarkTrimmed;
+    AbandonClone = AbandonCloneOf;
+    Flatten = Flatten;
+    FinishFill = FinishFill;
+    ForgetSource = ForgetSource;
+    FinishRollback = FinishRollback;
+    RecordReached = RecordReached;
+    FinishAndKeep = FinishAndKeep;
+    BeginComparison = BeginComparisonOfData;
+    EndComparison = EndComparison;
 }
 
 /// The random id of a request. If it is proposed twice, it is carried out once.

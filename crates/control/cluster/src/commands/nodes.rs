@@ -3,7 +3,7 @@
 use super::{Outcome, outdated, retire};
 use crate::codec::codec;
 use crate::node::{Absences, Mode, Node};
-use crate::{ClusterTime, Format, Health, Refusal, State, rules};
+use crate::{ClusterTime, Health, Refusal, State, rules};
 use quoin_api::v1;
 use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, StartMark};
 
@@ -74,13 +74,6 @@ codec!(RegisterNode <=> v1::RegisterNodeCommand {
 });
 
 impl RegisterNode {
-    pub(super) fn needs(&self) -> Format {
-        if !self.pool.is_empty() {
-            return Format::V8;
-        }
-        if self.machine.is_empty() { Format::V4 } else { Format::V5 }
-    }
-
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         check_registration(state, self)?;
         let known = state.node_named(&self.name).cloned();

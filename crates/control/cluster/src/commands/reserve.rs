@@ -1,5 +1,5 @@
 //! How many snapshots a volume may have. Backups and rollbacks each need one of their own, so they have a reserve above
-//! the limit for users. Storage nodes up to version 0.3.0 cannot hold that, so it is closed at first (rule E8).
+//! the limit for users. In a state that 0.5.0 or an earlier version has left, it may still be closed.
 
 use super::Outcome;
 use crate::codec::{Codec, CodecError};
@@ -7,7 +7,7 @@ use crate::{Refusal, State, Volume};
 use quoin_api::v1;
 use quoin_types::limits::{RESERVED_SNAPSHOTS, SNAPSHOTS_MAX};
 
-/// Opens the reserve of all volumes for good. The proposer has seen that all storage nodes know it.
+/// Opens the reserve of all volumes for good. A leader does that before it serves.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenSnapshotReserve;
 
@@ -29,11 +29,6 @@ impl OpenSnapshotReserve {
 }
 
 impl State {
-    /// Whether volumes may have more than [`SNAPSHOTS_MAX`] snapshots.
-    pub fn has_snapshot_reserve(&self) -> bool {
-        self.has_snapshot_reserve
-    }
-
     /// Whether a volume has room for the snapshot of a backup or a rollback.
     pub fn has_snapshot_room(&self, volume: &Volume) -> bool {
         self.check_snapshot_room(volume, RESERVED_SNAPSHOTS).is_ok()

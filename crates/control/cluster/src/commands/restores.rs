@@ -7,7 +7,7 @@ use crate::backups::Task;
 use crate::codec::codec;
 use crate::restores::{BackupRef, PinPrefix, PinTask, PinTerms, Restore, UnclaimedPin, UnpinTask};
 use crate::rules::TEMPORARY_LABEL;
-use crate::{Content, Format, Refusal, Rekeying, Rollback, Source, State, Volume};
+use crate::{Content, Refusal, Rekeying, Rollback, Source, State, Volume};
 use quoin_api::v1;
 use quoin_types::{Epoch, VolumeId, WrappedKey};
 
@@ -108,10 +108,6 @@ pub struct RestoreVolume {
 codec!(RestoreVolume <=> v1::RestoreVolumeCommand { create, job, source_key });
 
 impl RestoreVolume {
-    pub(super) fn needs(&self) -> Format {
-        self.create.needs().max(if self.source_key.is_some() { Format::V7 } else { Format::V6 })
-    }
-
     /// Checks whether the backup fits into the volume, and returns its pin.
     pub fn check_backup<'a>(&self, state: &'a State) -> Result<&'a UnclaimedPin, Refusal> {
         let pin = state.unclaimed_pin(self.job)?;

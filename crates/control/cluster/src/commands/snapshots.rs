@@ -2,7 +2,7 @@
 
 use super::{Outcome, series};
 use crate::codec::{amendment_codec, codec};
-use crate::{Access, Feature, Format, Refusal, Snapshot, SnapshotState, State, Volume, VolumeStage, rules};
+use crate::{Access, Feature, Refusal, Snapshot, SnapshotState, State, Volume, VolumeStage, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::limits::RESERVED_SNAPSHOTS;
 use quoin_types::{Epoch, SnapshotId, VolumeId};
@@ -129,13 +129,6 @@ pub struct CommitSnapshot {
 codec!(CommitSnapshot <=> v1::CommitSnapshotCommand { volume, snapshot, epoch, size_bytes, freeze });
 
 impl CommitSnapshot {
-    pub(super) fn needs(&self) -> Format {
-        if self.freeze.is_some() {
-            return Feature::Freezes.since();
-        }
-        if self.size_bytes.is_some() { Format::V6 } else { Format::V4 }
-    }
-
     /// Idempotent. Refused if the snapshot has ended with the attachment that was to take it.
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let Self { volume, snapshot: id, epoch, size_bytes, freeze } = *self;

@@ -12,15 +12,6 @@ pub fn check_unshared(volume: &Volume, consequence: &'static str) -> Result<(), 
     if volume.settings.shared { Err(Refusal::Shared(volume.name.clone(), consequence)) } else { Ok(()) }
 }
 
-/// An older gateway would never yield.
-pub fn check_knows_turns(volume: &Volume, gateway: &GatewayId, knows_turns: bool) -> Result<(), Refusal> {
-    if volume.settings.shared && !knows_turns {
-        Err(Refusal::GatewayLacksTurns(gateway.clone()))
-    } else {
-        Ok(())
-    }
-}
-
 /// Names the gateway whose turn is next, which tells the holder to yield (rule T2). It records no event, because turns
 /// would push out all others.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -5,7 +5,7 @@ use crate::codec::{amendment_codec, codec};
 use crate::planner::away::Away;
 use crate::planner::placement;
 use crate::volume::{Volume, VolumeStage, segment_count};
-use crate::{Access, Feature, Format, Labels, Reason, Refusal, Segment, State, VolumeSettings, rules};
+use crate::{Access, Feature, Labels, Reason, Refusal, Segment, State, VolumeSettings, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::units::size::Size;
 use quoin_types::{Durability, Epoch, Generation, NodeId, VolumeId};
@@ -23,11 +23,6 @@ pub struct Candidate {
 }
 
 codec!(Candidate <=> v1::PlacementCandidate { node, free_bytes, replicas_max });
-
-/// The oldest format that has everything that these candidates say.
-fn format_of(candidates: &[Candidate]) -> Format {
-    if candidates.iter().any(|candidate| candidate.replicas_max.is_some()) { Format::V6 } else { Format::V4 }
-}
 
 /// Creates a volume, placed on the candidates.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -49,11 +44,6 @@ pub struct CreateVolume {
 codec!(CreateVolume <=> v1::CreateVolumeCommand { name, size_bytes, segment_bytes, guarded, candidates } and settings);
 
 impl CreateVolume {
-    pub(super) fn needs(&self) -> Format {
-        let guard = if self.guarded { Format::V5 } else { Format::V4 };
-        self.settings.needs().max(guard).max(format_of(&self.candidates))
-    }
-
     /// Checks whether the command would be refused in this state, and returns the nodes for each segment.
     pub fn check(&self, state: &State) -> Result<Vec<Vec<NodeId>>, Refusal> {
         let Self { ref name, size_bytes, segment_bytes, ref settings, ref candidates, .. } = *self;
@@ -125,14 +115,6 @@ amendment_codec!(ModifyVolume <=> stored::Modify {
 });
 
 impl ModifyVolume {
-    pub(super) fn needs(&self) -> Format {
-        match self {
-            Self { sets_on: true, .. } => Format::V8,
-            Self { sets_min_replicas: true, .. } => Format::V7,
-            _ => Format::V5,
-        }
-    }
-
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         let volume = state.living(self.volume)?;
         let mut settings = volume.settings.clone();
@@ -279,10 +261,6 @@ pub struct ResizeVolume {
 codec!(ResizeVolume <=> v1::ResizeVolumeCommand { name, size_bytes, candidates });
 
 impl ResizeVolume {
-    pub(super) fn needs(&self) -> Format {
-        format_of(&self.candidates)
-    }
-
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let copies = state.volume_called(&self.name)?.settings.replicas;
         self.apply_with(state, copies)

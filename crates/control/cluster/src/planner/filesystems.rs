@@ -6,7 +6,7 @@ use quoin_api::v1::FilesystemRoom;
 use quoin_types::NodeId;
 use std::collections::BTreeMap;
 
-/// What is left of each filesystem while a plan is made. Nodes that are too old to report theirs have no limit here.
+/// What is left of each filesystem while a plan is made. Nodes that have not reported theirs have no limit here.
 #[derive(Clone, Default, Debug)]
 pub struct Filesystems {
     of_node: BTreeMap<NodeId, Drawing>,

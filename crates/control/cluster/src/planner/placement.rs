@@ -69,7 +69,7 @@ pub fn place(nodes: Vec<NodeLoad>, replicas: usize, segments: &[u64]) -> Option<
     place_stretches(nodes, replicas, segments, stretch)
 }
 
-/// Like [`place`], but exactly as older managers do it. They know nothing of machines, lots and stretches, and do not
+/// Like [`place`], but as format 4 does it, for its logs. It knows nothing of machines, lots and stretches, and does not
 /// check whether there is room.
 pub(crate) fn place_in_format_4(
     mut nodes: Vec<NodeLoad>,

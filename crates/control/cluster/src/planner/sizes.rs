@@ -21,7 +21,7 @@ pub struct CopySize {
     pub bytes: u64,
 }
 
-/// The sizes in each node's last heartbeat, sorted. Nodes of older versions report none.
+/// The sizes in each node's last heartbeat, sorted.
 #[derive(Clone, Default, Debug)]
 pub struct Sizes<'a>(pub BTreeMap<NodeId, &'a [CopySize]>);
 
@@ -48,7 +48,7 @@ pub(super) enum Size {
 }
 
 impl Size {
-    /// The size of a new copy of a segment. If its nodes are too old to tell, it counts as empty.
+    /// The size of a new copy of a segment. If its nodes cannot tell, it counts as empty.
     pub(super) fn of_new(sizes: &Sizes<'_>, volume: &Volume, index: u32, segment: &Segment) -> Self {
         let id = SegmentId { volume: volume.id, index };
         match segment.voters().filter_map(|voter| sizes.of(id, voter)).max() {

@@ -1,30 +1,24 @@
 //! What the managers tell people about the past.
 
-use crate::support::{CLUSTER, candidates, gone_or_back, initialised, node, settle};
+use crate::support::{candidates, gone_or_back, in_old_format, initialised_with, settle};
 use quoin_cluster::commands::{
     AssignSteward, Attach, BeginChange, BeginSnapshot, CommitSnapshot, CreateVolume, DeleteSnapshot,
-    EnterJoint, FinishChange, MarkLossy, RaiseFormat, SetNodeMode,
+    EnterJoint, FinishChange, MarkLossy, SetNodeMode,
 };
 use quoin_cluster::events::EVENTS_MAX;
 use quoin_cluster::{
-    Command, Format, Manager, Mode, Proposal, RequestId, SegmentAt, SegmentChange, State, VolumeSettings,
-    apply, apply_proposal,
+    Command, Format, Mode, Proposal, RequestId, SegmentAt, SegmentChange, State, VolumeSettings, apply,
+    apply_proposal,
 };
-use quoin_types::{DirectoryId, Epoch, GatewayId, HistoryId, InstanceId, NodeId, SnapshotId, VolumeId};
+use quoin_types::{Epoch, GatewayId, InstanceId, NodeId, SnapshotId, VolumeId};
 
 /// The kinds and subjects of all events after a number.
 fn told(state: &State, after: u64) -> Vec<(&str, &str)> {
     state.events().after(after).map(|event| (event.kind.as_str(), event.subject.as_str())).collect()
 }
 
-/// A cluster of format 5 with four nodes.
 fn cluster() -> State {
-    let manager = Manager { number: 1, address: "m1:1".to_owned(), directory: Some(DirectoryId([1; 16])) };
-    let mut state = State::found(CLUSTER, HistoryId([1; 16]), [(1, manager)].into(), Default::default());
-    for number in 1..=4 {
-        apply(&mut state, &Command::RegisterNode(node(number, number, 1))).unwrap();
-    }
-    state
+    initialised_with(4)
 }
 
 fn create() -> Command {
@@ -138,15 +132,14 @@ fn only_the_last_events_are_kept() {
     assert_eq!(state.events().last(), EVENTS_MAX as u64 + 4);
     assert_eq!(told(&state, state.events().last() - 1), [("node_opened", "node-1")]);
     // Managers of the first release keep none, and would not have the same state.
-    assert_eq!(told(&initialised(), 0), []);
+    assert_eq!(told(&in_old_format(Format::V4, 4), 0), []);
 }
 
 #[test]
-fn snapshots_are_recorded_once_all_managers_do_that() {
+fn snapshots_are_recorded_from_format_6_on() {
     let both = [("snapshot_created", "v"), ("snapshot_deleted", "v")];
-    for (format, expected) in [(Format::V5, &[][..]), (Format::V6, &both)] {
-        let mut state = cluster();
-        apply(&mut state, &RaiseFormat { format, members: [1].into() }.into()).unwrap();
+    for (format, expected) in [(Format::V5, &[][..]), (Format::V6, &both), (Format::NEWEST, &both)] {
+        let mut state = in_old_format(format, 4);
         apply(&mut state, &create()).unwrap();
         settle(&mut state);
         let (volume, name) = (|| "v".to_owned(), || "s".to_owned());

@@ -1,11 +1,11 @@
 //! What must hold after any commands in any order.
 
-use crate::support::{initialised_with, step};
+use crate::support::{in_old_format, initialised_with, step};
 use proptest::prelude::*;
 use quoin_cluster::commands::Attach;
 use quoin_cluster::{
-    ClusterTime, Command, Health, Outcome, Proposal, ReplicaState, RequestId, Segment, SnapshotState, State,
-    apply, apply_proposal,
+    ClusterTime, Command, Format, Health, Outcome, Proposal, ReplicaState, RequestId, Segment, SnapshotState,
+    State, apply, apply_proposal,
 };
 use quoin_types::{
     Epoch, GatewayId, Generation, NodeId, Purpose, ReplicaId, ReplicaRole, SegmentId, SnapshotId, VolumeId,
@@ -212,9 +212,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn invariants_hold_and_members_agree(steps in prop::collection::vec(step(), 1..120)) {
-        let mut state = initialised_with(4);
-        let mut other = initialised_with(4);
+    fn invariants_hold_and_members_agree(
+        steps in prop::collection::vec(step(), 1..120),
+        is_replayed in prop::bool::weighted(0.25),
+    ) {
+        let first = || if is_replayed { in_old_format(Format::V4, 4) } else { initialised_with(4) };
+        let mut state = first();
+        let mut other = first();
         let mut history = History { revision: state.revision(), ..History::default() };
         for (index, step) in steps.into_iter().enumerate() {
             let command = step.command(&state);

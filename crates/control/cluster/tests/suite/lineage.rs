@@ -1,17 +1,13 @@
 //! What must hold for sources, marks and holds after any commands in any order (rules D3, F4 to F7).
 
-use crate::support::{CLUSTER, candidates, node, settle};
+use crate::support::{candidates, node, settle};
 use proptest::prelude::*;
 use quoin_cluster::commands::*;
-use quoin_cluster::{
-    Command, Format, Refusal, Snapshot, SnapshotState, State, Volume, VolumeSettings, apply,
-};
-use quoin_types::{Epoch, GatewayId, HistoryId, InstanceId, SnapshotId};
-use std::collections::BTreeMap;
+use quoin_cluster::{Command, Refusal, Snapshot, SnapshotState, State, Volume, VolumeSettings, apply};
+use quoin_types::{Epoch, GatewayId, InstanceId, SnapshotId};
 
 fn founded() -> State {
-    let mut state = State::found(CLUSTER, HistoryId([1; 16]), BTreeMap::new(), Default::default());
-    apply(&mut state, &RaiseFormat { format: Format::NEWEST, members: Default::default() }.into()).unwrap();
+    let mut state = crate::support::founded();
     apply(&mut state, &node(1, 1, 1).into()).unwrap();
     state
 }

@@ -1,18 +1,17 @@
 //! Machines that stop with all their nodes, and nodes that are gone for good.
 
-use crate::support::{candidates, gone_or_back, initialised_with, node, report_of, settle};
-use quoin_cluster::commands::{CreateVolume, DeleteVolume, RegisterNode, RemoveNode, Upgrade};
+use crate::support::{candidates, gone_or_back, in_old_format, initialised_with, node, report_of, settle};
+use quoin_cluster::commands::{CreateVolume, DeleteVolume, RegisterNode, RemoveNode};
 use quoin_cluster::planner::changes::plan_spread;
-use quoin_cluster::{Command, Refusal, Replica, ReplicaState, State, VolumeSettings, VolumeStage, apply};
-use quoin_types::{DirectoryId, HistoryId, NodeId};
+use quoin_cluster::{
+    Command, Format, Refusal, Replica, ReplicaState, State, VolumeSettings, VolumeStage, apply,
+};
+use quoin_types::NodeId;
 use std::collections::BTreeSet;
 
 /// One node on each of these machines.
 fn on_machines(machines: &[&str]) -> State {
     let mut state = initialised_with(0);
-    // All managers know format 5, which has machines.
-    let directories = [(1, DirectoryId([1; 16]))].into();
-    apply(&mut state, &Command::Upgrade(Upgrade { history: HistoryId([1; 16]), directories })).unwrap();
     for (number, machine) in (1..).zip(machines) {
         register(&mut state, number, 1, machine);
     }
@@ -52,8 +51,8 @@ fn gone(state: &mut State, number: u64) {
 }
 
 #[test]
-fn machines_are_ignored_until_all_managers_know_them() {
-    let mut state = initialised_with(0);
+fn machines_are_ignored_in_a_log_of_format_4() {
+    let mut state = in_old_format(Format::V4, 0);
     for (number, machine) in [(1, "a"), (2, "a"), (3, "b")] {
         register(&mut state, number, 1, machine);
     }

@@ -1,18 +1,16 @@
 //! Whatever is proposed, outdated copies stay until their segment can do without them (rule D1).
 
-use crate::support::{CLUSTER, candidates, gone_or_back, node, settle, step};
+use crate::support::{candidates, gone_or_back, node, settle, step};
 use proptest::prelude::*;
 use quoin_cluster::commands::{
-    Attach, CreateVolume, DropOutdated, RaiseFormat, Readmit, ReadmitSegment, Salvage, SalvageSegment, Shrink,
+    Attach, CreateVolume, DropOutdated, Readmit, ReadmitSegment, Salvage, SalvageSegment, Shrink,
 };
-use quoin_cluster::{Command, Format, Proposal, Replica, RequestId, State, Volume, VolumeSettings, apply};
-use quoin_types::{Epoch, GatewayId, HistoryId, InstanceId, ReplicaId};
+use quoin_cluster::{Command, Proposal, Replica, RequestId, State, Volume, VolumeSettings, apply};
+use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId};
 
 /// Volume `a` has gone on with its copy on node 2, and has an outdated one on node 1.
 fn shrunk() -> State {
-    let mut state = State::found(CLUSTER, HistoryId([1; 16]), Default::default(), Default::default());
-    apply(&mut state, &Command::RaiseFormat(RaiseFormat { format: Format::V6, members: Default::default() }))
-        .unwrap();
+    let mut state = crate::support::founded();
     for number in 1..=4 {
         apply(&mut state, &Command::RegisterNode(node(number, number, 1))).unwrap();
     }

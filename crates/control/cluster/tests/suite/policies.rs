@@ -1,7 +1,8 @@
 //! Policies: what is refused, when volumes are due, and which snapshots are kept.
 
+use crate::support::founded;
 use proptest::prelude::*;
-use quoin_cluster::commands::{OpenSnapshotReserve, SetPolicy};
+use quoin_cluster::commands::SetPolicy;
 use quoin_cluster::planner::policies::{
     Obstacle, Standing, expired, next_run, snapshot_name, standing, to_delete,
 };
@@ -39,13 +40,13 @@ fn taken_at(times: impl IntoIterator<Item = u64>) -> Volume {
 }
 
 fn stands(volume: &Volume, unix_ms: u64) -> Standing {
-    standing(&State::default(), &hourly(last(1)), &[volume], unix_ms, |_| None)
+    standing(&founded(), &hourly(last(1)), &[volume], unix_ms, |_| None)
 }
 
 #[test]
 fn a_policy_that_cannot_be_followed_is_refused_and_changes_nothing() {
     let good = || hourly(last(1000));
-    let mut state = State::default();
+    let mut state = founded();
     for (policy, code) in [
         (hourly(Keep::default()), "policy_keeps_nothing"),
         (hourly(Keep { daily: 1, ..last(1000) }), "policy_keeps_too_many"),
@@ -61,7 +62,7 @@ fn a_policy_that_cannot_be_followed_is_refused_and_changes_nothing() {
     ] {
         assert_eq!(apply(&mut state, &SetPolicy { policy }.into()).unwrap_err().code(), code);
     }
-    assert_eq!(state, State::default());
+    assert_eq!(state, founded());
     apply(&mut state, &SetPolicy { policy: good() }.into()).unwrap();
     assert_eq!(State::decode(&state.encode()).unwrap().policies()["hourly"], good());
 }
@@ -109,9 +110,7 @@ fn a_volume_that_takes_no_more_snapshots_is_still_backed_up() {
     let policy = Policy { repository: Some("main".to_owned()), ..hourly(last(1)) };
     let with = |state: &State, count: u64| standing(state, &policy, &[&taken_at(0..count)], MONDAY, |_| None);
     let edge = [Standing::Due, Standing::Blocked(Obstacle::TooMany)];
-    let mut state = State::default();
-    assert_eq!([with(&state, 1023), with(&state, 1024)], edge);
-    apply(&mut state, &OpenSnapshotReserve.into()).unwrap();
+    let state = founded();
     assert_eq!([with(&state, 1039), with(&state, 1040)], edge);
 }
 
@@ -120,10 +119,10 @@ fn a_volume_is_only_skipped_if_the_policys_own_snapshot_has_its_last_write() {
     let (policy, volume) = (hourly(last(1)), taken_at([0]));
     let unused = |epoch| Volume { unused_since: Some(Epoch(epoch)), ..volume.clone() };
     assert_eq!([1, 2].map(|epoch| stands(&unused(epoch), MONDAY)), [Standing::Unused, Standing::Due]);
-    let idle = |since| standing(&State::default(), &policy, &[&volume], MONDAY, |_| Some(SnapshotId(since)));
+    let idle = |since| standing(&founded(), &policy, &[&volume], MONDAY, |_| Some(SnapshotId(since)));
     assert_eq!([1, 2].map(idle), [Standing::Unused, Standing::Due]);
     assert_eq!(
-        standing(&State::default(), &policy, &[&unused(1), &volume], MONDAY, |_| None),
+        standing(&founded(), &policy, &[&unused(1), &volume], MONDAY, |_| None),
         Standing::Due,
         "a group stays whole"
     );

@@ -600,7 +600,7 @@ fn a_restore_comes_back_with_its_pin_and_without_the_mark_that_interrupted_it() 
     let state = rebuild(&disks, 0).unwrap().state;
     let db = state.volume_named("db").unwrap();
     assert_eq!((db.restoring().unwrap().id.0, db.rollback.as_ref().unwrap().to.0), (70, 80));
-    assert!(state.needs_pin([70; 12]) && state.needs_pin([80; 12]) && state.has_sources());
+    assert!(state.needs_pin([70; 12]) && state.needs_pin([80; 12]));
     assert_eq!(db.snapshots, [], "it would read as zeros where the backup was not copied yet");
 
     let mut clone = v1::Volume { id: 2, name: "test".to_owned(), ..newest(&mut disks[0]).volumes[0].clone() };

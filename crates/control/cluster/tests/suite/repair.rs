@@ -1,9 +1,9 @@
 //! What the managers do about storage nodes that do not come back or are drained, and about failed copies.
 
-use crate::support::{CLUSTER, candidates, gone_or_back, node, settle};
+use crate::support::{candidates, founded, gone_or_back, node, settle};
 use quoin_cluster::commands::{
     AbortChange, AnnounceMaintenance, Attach, BeginChange, ChangeHealth, CreateVolume, DeleteVolume,
-    EnterJoint, FinishChange, InitCluster, RegisterNode, SetNodeMode, Shrink, Upgrade,
+    EnterJoint, FinishChange, RegisterNode, SetNodeMode, Shrink,
 };
 use quoin_cluster::planner::repair::{
     Gateways, Obstacle, Outage, Outlook, Plan, Replicas, Situation, is_uneven, plan,
@@ -12,9 +12,7 @@ use quoin_cluster::planner::sizes::{CopySize, Sizes};
 use quoin_cluster::{
     Candidate, ClusterTime, Command, Mode, Refusal, SegmentAt, State, VolumeSettings, apply,
 };
-use quoin_types::{
-    DirectoryId, DiskId, Epoch, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId, VolumeId,
-};
+use quoin_types::{DiskId, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -22,11 +20,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// A machine with one node in each of these zones, and a volume of so many segments with three copies on `holders`.
 pub(crate) fn cluster(zones: &str, segments: u64, holders: &[u64]) -> State {
-    let mut state = State::default();
-    let managers = [(1, "m1:1".to_owned())].into();
-    apply(&mut state, &Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers })).unwrap();
-    let directories = [(1, DirectoryId([1; 16]))].into();
-    apply(&mut state, &Command::Upgrade(Upgrade { history: HistoryId([1; 16]), directories })).unwrap();
+    let mut state = founded();
     for (number, zone) in (1..).zip(zones.chars()) {
         let (zone, machine) = (zone.to_string(), format!("machine-{number}"));
         let node = RegisterNode { zone, machine, ..node(number, number, 1) };

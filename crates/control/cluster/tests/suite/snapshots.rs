@@ -1,10 +1,10 @@
 //! Snapshots and stewards, step by step (rule C4).
 
-use crate::support::{candidates, initialised_with, settle};
+use crate::support::{candidates, in_old_format, initialised_with, settle};
 use quoin_cluster::commands::{
     AssignSteward, Attach, BeginBackup, BeginGroup, BeginRollback, BeginSnapshot, CommitSnapshot,
     CreateVolume, DeleteSnapshot, Detach, OpenSnapshotReserve, PublishVolume, RaiseFormat, RetainVolume,
-    RollbackTarget, Upgrade, WithdrawPublication,
+    RollbackTarget, WithdrawPublication,
 };
 use quoin_cluster::{
     Access, Command, Format, Outcome, Refusal, SnapshotState, State, Volume, VolumeSettings, apply,
@@ -12,7 +12,10 @@ use quoin_cluster::{
 use quoin_types::{Epoch, GatewayId, InstanceId, SnapshotId, VolumeId};
 
 fn created() -> State {
-    let mut state = initialised_with(3);
+    with_volume(initialised_with(3))
+}
+
+fn with_volume(mut state: State) -> State {
     let create = Command::CreateVolume(CreateVolume {
         name: "v".to_owned(),
         size_bytes: 65536,
@@ -100,12 +103,9 @@ fn raise(state: &mut State, format: Format) {
     apply(state, &RaiseFormat { format, members: [1].into() }.into()).unwrap();
 }
 
-/// The volume is attached.
+/// The volume is attached, and the reserve of snapshots is still closed.
 fn in_format(format: Format) -> State {
-    let mut state = created();
-    let directories = [(1, Default::default())].into();
-    apply(&mut state, &Upgrade { history: Default::default(), directories }.into()).unwrap();
-    raise(&mut state, format);
+    let mut state = with_volume(in_old_format(format, 3));
     attach(&mut state).unwrap();
     state
 }
@@ -140,8 +140,8 @@ fn snapshots(state: &State) -> Vec<(u64, SnapshotState, Option<u64>)> {
 }
 
 #[test]
-fn a_snapshot_is_kept_under_the_epoch_that_took_it_and_ends_with_it_otherwise() {
-    let mut state = created();
+fn in_format_6_a_snapshot_is_kept_under_the_epoch_that_took_it_and_ends_with_it_otherwise() {
+    let mut state = with_volume(in_old_format(Format::V6, 3));
     attach(&mut state).unwrap();
     assert_eq!(snapshot(&mut state, "one"), Ok(Outcome::Snapshot(SnapshotId(1))));
     snapshot(&mut state, "two").unwrap();
@@ -179,7 +179,8 @@ fn a_snapshot_of_a_detached_volume_waits_for_the_next_attachment() {
 
 #[test]
 fn a_snapshot_is_taken_again_when_its_volume_is_unpublished() {
-    let mut state = in_format(Format::V7);
+    let mut state = created();
+    attach(&mut state).unwrap();
     publish(&mut state);
     snapshot(&mut state, "one").unwrap();
     let withdraw = Command::from(WithdrawPublication { volume: VolumeId(1), gateway: gateway() });
@@ -235,7 +236,7 @@ fn a_state_of_a_later_format_is_refused() {
     attach(&mut state).unwrap();
     // The format is the first field.
     let mut bytes = state.encode();
-    assert_eq!(bytes[..2], [0x08, 4]);
+    assert_eq!(bytes[..2], [0x08, 8]);
     assert_eq!(State::decode(&bytes).unwrap(), state);
     bytes[1] = Format::NEWEST as u8 + 1;
     let refused = State::decode(&bytes).unwrap_err();
@@ -292,9 +293,9 @@ fn a_volume_that_takes_no_more_snapshots_can_be_backed_up_and_rolled_back() {
 
 #[test]
 fn the_backups_of_the_csi_driver_get_half_of_the_reserve() {
-    let mut state = in_format(Format::V7);
+    let mut state = created();
+    attach(&mut state).unwrap();
     publish(&mut state);
-    apply(&mut state, &OpenSnapshotReserve.into()).unwrap();
     assert_eq!(fill(&mut state, "s"), 1024);
     assert_eq!(fill(&mut state, "backup-"), 8);
     assert!(state.has_snapshot_room(volume(&state)), "policies and rollbacks have the rest");

@@ -96,8 +96,14 @@ async fn a_repeated_attach_takes_nothing_from_a_later_gateway() {
     let _nodes = FakeNode::start_all(&managers, 3).await;
     create(&managers, "vol1", 3).await.unwrap();
     let (volume, gateway) = ("vol1".to_owned(), "gw-a".to_owned());
-    let request =
-        v1::AttachRequest { volume, gateway, instance: vec![1; 16], take_over: true, ..Default::default() };
+    let request = v1::AttachRequest {
+        volume,
+        gateway,
+        instance: vec![1; 16],
+        take_over: true,
+        version: quoin_service::build::version(),
+        ..Default::default()
+    };
     let epochs = std::cell::RefCell::new(Vec::new());
     let last = managers.agent::<(), _>(async |mut client| {
         let epoch = client.attach(request.clone()).await?.into_inner().volume.unwrap().epoch;
@@ -130,7 +136,7 @@ async fn a_request_that_takes_too_long_is_not_blamed_on_a_missing_leader() {
     let heartbeat = v1::GatewayHeartbeatRequest {
         gateway: "stuck".to_owned(),
         instance: instance("stuck"),
-        knows_sources: true,
+        version: quoin_service::build::version(),
         ..Default::default()
     };
     let takes_no_snapshot = async {
@@ -157,7 +163,7 @@ async fn a_request_that_takes_too_long_is_not_blamed_on_a_missing_leader() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     tokio::select! {
         codes = async { tokio::join!(is_told(leader), is_told(follower)) } => {
-            assert_eq!(codes, (Code::Unavailable, Code::Unavailable), "older clients must try again");
+            assert_eq!(codes, (Code::Unavailable, Code::Unavailable), "clients must try again");
         }
         () = takes_no_snapshot => {}
     }

@@ -99,6 +99,7 @@ impl Control {
             knows_turns: true,
             data_keys: ciphers.iter().map(|cipher| cipher.id().0.to_vec()).collect(),
             machine: self.profile.machine.clone(),
+            version: self.profile.version.clone(),
             gone: self.gone(),
             ..request
         })

@@ -43,11 +43,6 @@ fn wrong_requests_are_refused_and_take_no_snapshot() {
         assert_eq!(refusal(&mut fleet, sized("test", from, 63 << 30)), "smaller_than_source");
         fleet.call(v1::SetQuotaRequest { prefix: "team/".to_owned(), bytes: Some(63 << 30) }).unwrap();
         assert_eq!(refusal(&mut fleet, cloning("team/test", from)), "over_quota");
-        fleet.nodes[2].knows_readers = false;
-        fleet.run(2 * SECOND);
-        assert_eq!(refusal(&mut fleet, cloning("test", from)), "nodes_too_old");
-        fleet.nodes[2].knows_readers = true;
-        fleet.run(2 * SECOND);
     }
     fleet.gateways.iter_mut().for_each(|gateway| gateway.life = Life::Dead);
     fleet.run(10 * SECOND);
@@ -56,18 +51,6 @@ fn wrong_requests_are_refused_and_take_no_snapshot() {
         .call(v1::CreateSnapshotRequest { volume: "db".into(), name: "late".into(), no_wait: true })
         .unwrap();
     assert_eq!(refusal(&mut fleet, cloning("test", "db@late")), "snapshot_not_ready");
-}
-
-#[test]
-fn an_older_storage_node_is_admitted_only_while_nothing_has_a_source() {
-    let mut fleet = with_monday(SMALL);
-    let node =
-        |knows_readers| v1::RegisterNodeRequest { name: "new".into(), knows_readers, ..Default::default() };
-    clone(&mut fleet, "test", "db@monday").unwrap();
-    assert_eq!(refusal(&mut fleet, node(false)), "nodes_too_old");
-    fleet.call(node(true)).unwrap();
-    delete(&mut fleet, "test");
-    fleet.call(node(false)).unwrap();
 }
 
 #[test]
@@ -117,26 +100,19 @@ fn a_clone_of_what_was_handed_out_is_never_formatted() {
 }
 
 #[test]
-fn an_older_gateway_gets_a_clone_neither_for_clients_nor_as_its_steward() {
+fn a_clone_is_filled_once_there_is_a_gateway() {
     let mut fleet = with_monday(SMALL);
     clone(&mut fleet, "test", "db@monday").unwrap();
-    fleet.gateways.iter_mut().for_each(|gateway| gateway.set_knows_sources(false));
-    fleet.run(2 * SECOND);
-    let attach = fleet.gateways[0].attach("test");
-    assert_eq!(refusal(&mut fleet, attach), "gateway_too_old");
-    let id = named(&fleet, "test").id.0;
-    assert_eq!(publications::publish(&mut fleet, id, 1).unwrap_err().code, "gateway_too_old");
-    fleet.call(v1::CreateSnapshotRequest { volume: "test".into(), name: "s".into(), no_wait: true }).unwrap();
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.life = Life::CutOff);
+    fleet.run(10 * SECOND);
     flatten(&mut fleet, "test").unwrap();
     fleet.run(MINUTE);
     assert_eq!(named(&fleet, "test").epoch.0, 0);
     assert_says(&fleet, "volume test is being filled from db@monday: it waits for a gateway");
 
-    fleet.gateways[1].set_knows_sources(true);
+    fleet.gateways[1].life = Life::Running;
     fleet.until(MINUTE, |fleet| named(fleet, "test").attachment.is_some());
     assert_eq!(named(&fleet, "test").attachment.unwrap().gateway.0, "gateway-2");
-    rest(&mut fleet);
-    fleet.ask(&fleet.gateways[0].attach("test")).unwrap();
 }
 
 #[test]

@@ -108,18 +108,13 @@ fn a_gateway_that_a_new_leader_has_not_heard_from_is_shown_as_behind() {
 }
 
 #[test]
-fn nobody_waits_for_a_gateway_that_is_silent_or_older() {
-    for is_older in [false, true] {
-        let mut fleet = in_use();
-        match is_older {
-            true => fleet.gateways[0].stop_confirming(),
-            false => fleet.gateways[0].life = Life::CutOff,
-        }
-        fleet.run(5 * SECOND);
-        let asked = fleet.managers.now();
-        fleet.call(limit(&fleet)).unwrap();
-        assert!(fleet.managers.now().since(asked) < SECOND / 2);
-    }
+fn nobody_waits_for_a_gateway_that_is_silent() {
+    let mut fleet = in_use();
+    fleet.gateways[0].life = Life::CutOff;
+    fleet.run(5 * SECOND);
+    let asked = fleet.managers.now();
+    fleet.call(limit(&fleet)).unwrap();
+    assert!(fleet.managers.now().since(asked) < SECOND / 2);
 }
 
 /// D1: the last client leaves, or the first one comes, just before the request, at any time between two heartbeats.
@@ -134,15 +129,6 @@ fn a_report_that_was_on_its_way_when_a_request_arrived_does_not_count() {
         let refusal = fleet.ask(&delete(false)).err().map(|refused| refused.code);
         assert_eq!(refusal, (!has_left).then_some("volume_in_use"), "after {tenths} tenths");
     }
-}
-
-#[test]
-fn the_clients_of_an_older_gateway_count_until_it_reports_none() {
-    let mut fleet = in_use();
-    fleet.gateways[0].stop_confirming();
-    assert_eq!(fleet.ask(&delete(false)).unwrap_err().code, "volume_in_use");
-    fleet.gateways[0].is_idle = true;
-    fleet.ask(&delete(false)).unwrap();
 }
 
 #[test]

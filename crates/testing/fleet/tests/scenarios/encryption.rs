@@ -87,34 +87,10 @@ fn a_gateway_gets_the_volume_only_once_it_has_unwrapped_the_key() {
 }
 
 #[test]
-fn older_gateways_readers_and_storage_nodes_are_refused() {
+fn a_reader_gets_the_wrapped_key_with_the_location() {
     let mut fleet = with_encrypted_monday();
-    fleet.gateways[0].set_knows_encryption(false);
-    fleet.nodes[2].knows_encryption = false;
-    fleet.run(2 * SECOND);
-    let (attach, volume) = (fleet.gateways[0].attach("db"), reference(&fleet, "db"));
-    assert_eq!(refusal(&mut fleet, attach), "gateway_too_old");
-    let publish = v1::PublishVolumeRequest { volume, gateway: "gateway-1".into(), ..Default::default() };
-    assert_eq!(refusal(&mut fleet, publish), "gateway_too_old");
-
     let locate = v1::LocateRequest::by_names("db", "monday");
-    assert_eq!(fleet.call(locate.clone()).unwrap().wrapped_key, key_of(&fleet, "db").to_bytes());
-    assert_eq!(
-        refusal(&mut fleet, v1::LocateRequest { knows_encryption: false, ..locate }),
-        "reader_too_old"
-    );
-
-    assert_eq!(refusal(&mut fleet, creating("new", "a")), "nodes_too_old");
-    assert_eq!(refusal(&mut fleet, cloning("new", "db@monday")), "nodes_too_old");
-    let node = v1::RegisterNodeRequest { name: "new".into(), knows_readers: true, ..Default::default() };
-    assert_eq!(refusal(&mut fleet, node.clone()), "nodes_too_old");
-
-    // The first gateway would be chosen as the steward.
-    fleet.call(v1::CreateSnapshotRequest { volume: "db".into(), name: "s".into(), no_wait: true }).unwrap();
-    fleet.until(MINUTE, |fleet| named(fleet, "db").attachment.is_some());
-    assert_eq!(named(&fleet, "db").attachment.unwrap().gateway.0, "gateway-2");
-    delete(&mut fleet, "db");
-    fleet.call(node).unwrap();
+    assert_eq!(fleet.call(locate).unwrap().wrapped_key, key_of(&fleet, "db").to_bytes());
 }
 
 #[test]
@@ -206,7 +182,6 @@ fn k5_of_two_keys_that_get_a_new_name_at_the_same_time_only_one_is_used() {
 #[test]
 fn a_volume_is_only_handed_over_to_a_gateway_that_can_serve_it() {
     let mut fleet = with_encrypted_monday();
-    fleet.call(cloning("thin", "db@monday")).unwrap();
     let hand_over = |fleet: &mut Fleet, name| {
         fleet.run(2 * SECOND);
         let request = v1::HandOverRequest { volume: reference(fleet, name), gateway: "gateway-1".to_owned() };
@@ -215,11 +190,6 @@ fn a_volume_is_only_handed_over_to_a_gateway_that_can_serve_it() {
         result
     };
     fleet.gateways[0].serve_iscsi("portal-1:3260");
-    fleet.gateways[0].set_knows_sources(false);
-    assert_eq!(hand_over(&mut fleet, "thin").unwrap_err(), "gateway_too_old");
-    fleet.gateways[0].set_knows_encryption(false);
-    assert_eq!(hand_over(&mut fleet, "db").unwrap_err(), "gateway_too_old");
-    fleet.gateways[0].set_knows_encryption(true);
     assert_eq!(hand_over(&mut fleet, "db").unwrap_err(), "key_unavailable");
     (fleet.gateways[0].keys.names, fleet.gateways[0].keys.id) = (["a"].into(), KeyId([1; 16]));
     assert_eq!(hand_over(&mut fleet, "db").unwrap_err(), "key_unavailable");

@@ -207,23 +207,6 @@ fn groups_that_share_a_volume_take_turns() {
 }
 
 #[test]
-fn old_gateways_are_refused_and_are_no_stewards() {
-    let mut fleet = start(SMALL);
-    gateway(&mut fleet, 1).set_knows_groups(false);
-    fleet.run(2 * SECOND);
-    assert_eq!(begin(&mut fleet, &[1, 2], "a"), Err("gateway_too_old"));
-    begin(&mut fleet, &[2, 3], "a").unwrap();
-    gateway(&mut fleet, 2).set_knows_groups(false);
-    assert_given_up(&mut fleet, "older version");
-    // The only gateway that is new enough has no volume so far.
-    begin(&mut fleet, &[3], "a").unwrap();
-    assert_eq!(finish(&mut fleet).len(), 1);
-    fleet.gateways.iter_mut().for_each(|gateway| gateway.set_knows_groups(false));
-    fleet.run(10 * SECOND);
-    assert_eq!(begin(&mut fleet, &[3], "b"), Err("gateway_too_old"));
-}
-
-#[test]
 fn a_group_that_loses_a_member_or_cannot_go_on_is_given_up() {
     let mut fleet = start(SMALL);
     gateway(&mut fleet, 2).life = Life::CutOff;
@@ -262,9 +245,6 @@ fn a_group_of_clones_keeps_their_sources_and_is_rolled_back_as_one() {
     clone(&mut fleet, "wal", "data").unwrap();
     rest(&mut fleet);
     let sources = clones.map(|name| named(&fleet, name).source);
-    // F6: both need the same steward then.
-    fleet.gateways[0].set_knows_sources(false);
-    fleet.run(2 * SECOND);
     let (volumes, name) = (clones.map(String::from).to_vec(), "both".to_owned());
     let group = fleet.call(v1::CreateSnapshotGroupRequest { volumes, name, no_wait: false }).unwrap().id;
     for (name, source) in clones.into_iter().zip(sources) {

@@ -59,15 +59,13 @@ fn limits_that_would_make_clients_time_out_are_refused() {
 }
 
 #[test]
-fn the_status_names_volumes_that_are_held_back_and_gateways_that_are_too_old() {
+fn the_status_names_volumes_that_are_held_back() {
     let mut fleet = start(SMALL);
-    fleet.gateways[0].knows_limits = false;
     fleet.run(2 * SECOND);
     assert_eq!(fleet.status(true).problems, [""; 0], "no volume has a limit");
-    assert!(limit(&mut fleet, 2, iops(100)).unwrap().attachment.unwrap().ignores_limits);
+    limit(&mut fleet, 2, iops(100)).unwrap();
     limit(&mut fleet, 3, iops(100)).unwrap();
-    assert_says(&fleet, "gateway gateway-1 is too old to enforce the limits of volume-2: upgrade it");
-    (fleet.gateways[0].knows_limits, fleet.gateways[0].held_back_ms) = (true, 12_000);
+    fleet.gateways[0].held_back_ms = 12_000;
     fleet.run(2 * SECOND);
     assert_eq!(fleet.status(true).problems, ["limits hold back the clients of volume-2 (for 12 s so far)"]);
     assert!(is_healthy(&fleet));

@@ -70,18 +70,6 @@ fn only_what_is_deleted_is_not_found_and_an_id_never_finds_a_namesake() {
 }
 
 #[test]
-fn every_segment_needs_one_upgraded_node() {
-    let mut fleet = start(Layout { nodes: 3, ..SMALL });
-    let request = take(&mut fleet, "monday", false);
-    fleet.nodes.iter_mut().for_each(|node| node.knows_readers = false);
-    fleet.run(2 * SECOND);
-    assert_eq!(refusal(&mut fleet, request.clone()), (RefusalKind::Precondition, "nodes_too_old"));
-    fleet.nodes[2].knows_readers = true;
-    fleet.run(2 * SECOND);
-    fleet.call(request).unwrap();
-}
-
-#[test]
 fn a_clones_snapshot_leads_to_its_source_even_if_that_was_deleted() {
     let mut fleet = start(SMALL);
     let source = take(&mut fleet, "monday", false);

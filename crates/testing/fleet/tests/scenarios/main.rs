@@ -67,6 +67,7 @@ mod status;
 mod turns;
 mod usage;
 mod useless;
+mod versions;
 mod withdrawals;
 mod witness;
 mod world;

@@ -105,6 +105,7 @@ impl Group {
             disk: vec![7; 16],
             start_count: 1,
             capacity_bytes: 1 << 40,
+            version: quoin_fleet::VERSION.to_owned(),
             ..v1::RegisterNodeRequest::default()
         };
         group.reply(Request::RegisterNode(register));
@@ -147,6 +148,7 @@ fn attach(gateway: &str) -> Request {
         gateway: gateway.to_owned(),
         instance: vec![1; 16],
         take_over: false,
+        version: quoin_fleet::VERSION.to_owned(),
         ..v1::AttachRequest::default()
     })
 }
@@ -156,6 +158,7 @@ fn report(gateway: &str, attachments: Vec<v1::AttachmentReport>) -> Request {
         gateway: gateway.to_owned(),
         instance: vec![1; 16],
         attachments,
+        version: quoin_fleet::VERSION.to_owned(),
         ..v1::GatewayHeartbeatRequest::default()
     })
 }
@@ -496,6 +499,7 @@ fn three_machines() -> Group {
             disk: vec![n; 16],
             start_count: 1,
             capacity_bytes: 1 << 40,
+            version: quoin_fleet::VERSION.to_owned(),
             ..Default::default()
         }));
         group.reply(Request::NodeHeartbeat(v1::NodeHeartbeatRequest {
@@ -639,7 +643,16 @@ fn a_login_finds_a_volume_that_is_renamed_at_that_moment() {
     let mut group = Group::with_volume();
     group.begin(v1::RenameVolumeRequest { volume: reference(&group), name: "w".to_owned() }.into());
     let (gateway, instance) = ("gw-a".to_owned(), vec![1; 16]);
-    let login = group.ask(v1::AttachRequest { volume_id: 1, gateway, instance, ..Default::default() }.into());
+    let login = group.ask(
+        v1::AttachRequest {
+            volume_id: 1,
+            gateway,
+            instance,
+            version: quoin_fleet::VERSION.to_owned(),
+            ..Default::default()
+        }
+        .into(),
+    );
     let Ok(Answer::Reply(Reply::Attach(reply))) = login else { panic!("{login:?}") };
     assert_eq!(reply.volume.unwrap().name, "w");
 }

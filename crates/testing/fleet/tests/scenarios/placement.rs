@@ -113,6 +113,7 @@ fn a_gateway_is_told_which_nodes_are_near_until_it_has_heard_it() {
                 instance: vec![number; 16],
                 machine: machine.to_owned(),
                 zone: zone.to_owned(),
+                version: quoin_fleet::VERSION.to_owned(),
                 seen: Some(v1::Seen { view_revision: 0, reply }),
                 ..Default::default()
             };

@@ -62,12 +62,6 @@ fn b4_a_repository_that_takes_no_pin_is_refused_without_retries_until_the_operat
     let request = v1::RestoreVolumeRequest { risks: NO_PIN, ..to_new(&site, "new") };
     let standby = v1::CreateStandbyRequest { restore: Some(request.clone()) };
     assert_eq!(call(&mut site, standby).unwrap_err().code, "invalid");
-    let older = v1::MoverHeartbeatRequest {
-        kinds: vec![v1::BackupTaskKind::Pin.into()],
-        ..site.movers[0].heartbeat()
-    };
-    site.fleet.call(older).unwrap();
-    assert_eq!(site.fleet.call(request.clone()).unwrap_err().code, "mover_too_old");
     pinning(&mut site, request).unwrap();
     fill(&mut site, "new");
     assert!(pins(&mut site).is_empty());

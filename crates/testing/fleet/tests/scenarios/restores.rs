@@ -104,10 +104,6 @@ fn a_restored_volume_has_the_backups_settings_and_keeps_its_pin_until_it_is_full
     assert_says(&site.fleet, "until it is full, it gets no snapshots or backups");
     assert_eq!(refusal(&mut site.fleet, backing_up("new", "")), "restore_unfinished");
     assert_eq!(refusal(&mut site.fleet, cloning("clone", "new")), "restore_unfinished");
-    site.fleet.gateways[0].set_knows_sources(false);
-    let attach = site.fleet.gateways[0].attach("new");
-    assert_eq!(site.fleet.ask(&attach).unwrap_err().code, "gateway_too_old");
-    site.fleet.gateways[0].set_knows_sources(true);
     let (pin, backup) = (pins(&mut site)[0].random.to_vec(), backup(&site, "monday"));
     assert_eq!(site.fleet.call(v1::UnpinBackupRequest { backup, pin }).unwrap_err().code, "pin_needed");
     assert_eq!(State::decode(&site.fleet.state().encode()).unwrap().volumes(), site.fleet.state().volumes());

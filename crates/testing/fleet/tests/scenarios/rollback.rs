@@ -80,16 +80,12 @@ fn wrong_requests_are_refused_for_all_their_volumes() {
     fleet.gateways[0].life = Life::CutOff;
     fleet.run(5 * SECOND);
     assert_eq!(refusal(&mut fleet, both.clone()), "gateway_silent");
+    fleet.gateways[1].life = Life::CutOff;
+    fleet.run(5 * SECOND);
+    assert_eq!(refusal(&mut fleet, to(&["db@monday"])), "no_gateway");
+    fleet.gateways[1].life = Life::Running;
     (fleet.gateways[0].life, fleet.gateways[0].is_idle) = (Life::Running, true);
-
-    fleet.nodes[0].knows_readers = false;
     fleet.run(2 * SECOND);
-    assert_eq!(refusal(&mut fleet, both.clone()), "nodes_too_old");
-    fleet.nodes[0].knows_readers = true;
-    fleet.gateways.iter_mut().for_each(|gateway| gateway.set_knows_sources(false));
-    fleet.run(10 * SECOND);
-    assert_eq!(refusal(&mut fleet, both.clone()), "no_gateway");
-    fleet.gateways[1].set_knows_sources(true);
 
     let wal = named(&fleet, "wal");
     let registration = v1::Registration {
@@ -144,11 +140,7 @@ fn clients_wait_for_an_exclusive_mark_through_changes_of_steward_and_leader() {
     // The answer comes at once, because the gateway attaches no other volume meanwhile.
     let attached = v1::AttachRequest::reply(fleet.ask(&fleet.gateways[0].attach("db")).unwrap()).unwrap();
     assert_eq!(attached.queued.unwrap().detail, "it is being rolled back");
-    let Request::Attach(attach) = fleet.gateways[0].attach("db") else { unreachable!() };
-    let of_older_gateway = Request::Attach(v1::AttachRequest { knows_turns: false, ..attach });
-    for request in [of_older_gateway, to(&["db@monday"]).into()] {
-        assert_eq!(refusal(&mut fleet, request), "rolling_back");
-    }
+    assert_eq!(refusal(&mut fleet, to(&["db@monday"])), "rolling_back");
     delete_snapshot(&mut fleet, "db", "monday");
     let db = named(&fleet, "db");
     let (first, steward) = (db.snapshots[1].id, db.attachment.unwrap().gateway);

@@ -20,7 +20,7 @@ fn free_gib(fleet: &Fleet) -> u64 {
 #[test]
 fn free_space_is_counted_once() {
     let mut fleet = start(Layout { nodes: 2, capacity_bytes: 54 << 30, ..SMALL });
-    assert_eq!(free_gib(&fleet), 108, "older nodes report no filesystem");
+    assert_eq!(free_gib(&fleet), 108, "the nodes report no filesystem");
     share(&mut fleet, &[1, 2], 60);
     assert_eq!(free_gib(&fleet), 60);
     let capacity = fleet.call(v1::GetCapacityRequest { replicas: 2, ..Default::default() }).unwrap();

@@ -16,6 +16,7 @@ fn asking(fleet: &Fleet) -> v1::RegisterNodeRequest {
         admin_address: node.admin_address.clone(),
         capacity_bytes: node.capacity_bytes,
         asks: true,
+        version: quoin_fleet::VERSION.to_owned(),
         ..Default::default()
     }
 }

@@ -47,8 +47,15 @@ fn a_refused_node_is_forgotten_when_it_is_removed() {
     // A disk that was set back.
     let known = fleet.status(true).nodes.remove(0);
     let (name, disk, cluster_id) = (known.name, known.disk, fleet.status(true).cluster_id);
-    let again =
-        v1::RegisterNodeRequest { name, disk, cluster_id, start_count: 1, asks: true, ..Default::default() };
+    let again = v1::RegisterNodeRequest {
+        name,
+        disk,
+        cluster_id,
+        start_count: 1,
+        asks: true,
+        version: quoin_fleet::VERSION.to_owned(),
+        ..Default::default()
+    };
     fleet.ask(&Request::RegisterNode(again)).unwrap_err();
     assert_says(&fleet, "node-1 is refused");
     fleet.ask(&Request::RemoveNode(v1::RemoveNodeRequest { name: "node-1".to_owned() })).unwrap();

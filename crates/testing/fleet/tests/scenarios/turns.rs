@@ -289,14 +289,10 @@ fn catalogs_say_that_a_volume_is_shared_but_not_with_whom() {
 #[test]
 fn wrong_use_is_refused_and_changes_nothing() {
     let mut fleet = sharing(Layout { nodes: 18, gateways: 17, ..LAYOUT });
-    fleet.gateways[2..4].iter_mut().for_each(|gateway| gateway.set_knows_turns(false));
     for gateway in 5..=17 {
         publish(&mut fleet, gateway).unwrap();
     }
     let before = vm(&fleet);
-    assert_eq!(publish(&mut fleet, 4).unwrap_err().code, "gateway_too_old");
-    fleet.gateways[3].set_knows_turns(true);
-    fleet.run(2 * SECOND);
     assert_eq!(publish(&mut fleet, 4).unwrap_err().code, "too_many_publications");
     let unguard = v1::ModifyVolumeRequest {
         volume: volume(&fleet, vm(&fleet).id.0),
@@ -304,7 +300,6 @@ fn wrong_use_is_refused_and_changes_nothing() {
         ..Default::default()
     };
     for (request, code) in [
-        (fleet.gateways[2].attach("vm"), "gateway_too_old"),
         (fleet.gateways[3].attach("vm"), "not_published"),
         (fleet.gateways[1].log_in(before.id.0, None), "shared"),
         (unguard.into(), "shared"),

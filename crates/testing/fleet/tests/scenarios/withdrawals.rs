@@ -209,18 +209,3 @@ fn the_volume_stays_closed_while_another_repository_has_a_final_backup() {
     site.finish(&[0], job);
     assert!(is_open(&site));
 }
-
-#[test]
-fn an_older_mover_does_not_get_it_because_it_would_not_look_for_notices() {
-    let mut site = with_backup(1);
-    demote(&mut site);
-    site.until(&[0], false, |site| site.fleet.state().backups().pending().len() == 0);
-    let mut older = site.movers[0].heartbeat();
-    older.kinds.retain(|kind| *kind != i32::from(v1::BackupTaskKind::Withdrawal));
-    withdraw(&mut site);
-    for _ in 0..20 {
-        assert_eq!(site.fleet.call(older.clone()).unwrap().backup_orders, []);
-        site.fleet.run(SECOND / 2);
-    }
-    assert_eq!(site.fleet.call(withdrawing("")).unwrap_err().code, "mover_too_old");
-}

@@ -5,8 +5,7 @@ use crate::movers::Site;
 use crate::restores::{pinning, to_new};
 use crate::*;
 use quoin_api::zones::KEY;
-use quoin_cluster::commands::CreateVolume;
-use quoin_cluster::{Command, Format, HasSettings, Labels};
+use quoin_cluster::Labels;
 
 /// Nodes 1, 4 and 7 are in `zone-1`, and so on.
 const EMPTY: Layout = Layout { nodes: 9, volumes: 0, attached: 0, capacity_bytes: 256 << 30, ..USUAL };
@@ -111,18 +110,4 @@ fn a_restore_keeps_the_zones_and_says_how_to_leave_them() {
     assert!(refused.hint.contains("than zone-1") && refused.hint.contains("--anywhere"), "{refused:?}");
     elsewhere.volume.as_mut().unwrap().placement = Some(v1::Placement::default());
     assert_eq!(pinning(&mut site, elsewhere).unwrap().placement, None);
-}
-
-#[test]
-fn zones_are_not_proposed_while_a_manager_knows_only_format_7() {
-    let request = v1::CreateVolumeRequest { placement: within("a"), shared: true, ..Default::default() };
-    let create = CreateVolume {
-        name: "db".to_owned(),
-        size_bytes: 1 << 30,
-        segment_bytes: 1 << 30,
-        settings: request.settings().unwrap(),
-        guarded: true,
-        candidates: Vec::new(),
-    };
-    assert!(Command::CreateVolume(create).needs() > Format::V7);
 }

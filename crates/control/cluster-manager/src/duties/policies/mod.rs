@@ -19,7 +19,7 @@ use quoin_cluster::commands::{BeginScheduled, DeleteSnapshot};
 use quoin_cluster::planner::policies::{self, Obstacle, Standing};
 use quoin_cluster::policy::Policy;
 use quoin_cluster::rules::GROUP_MEMBERS_MAX;
-use quoin_cluster::{ClusterTime, Command, Feature, State, Volume};
+use quoin_cluster::{ClusterTime, Command, State, Volume};
 use quoin_types::VolumeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -97,12 +97,10 @@ pub(crate) struct Policies {
 impl Duty for Policies {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
         let mut commands = Vec::new();
-        if view.state.supports(Feature::Policies) {
-            self.backlog = backlog(view);
-            self.follow_begun(view, &mut commands);
-            self.continue_round(view, &mut commands);
-            self.begin_queued(view, &mut commands);
-        }
+        self.backlog = backlog(view);
+        self.follow_begun(view, &mut commands);
+        self.continue_round(view, &mut commands);
+        self.begin_queued(view, &mut commands);
         commands
     }
 }

@@ -3,15 +3,8 @@
 use super::steps::Leader;
 use super::*;
 use quoin_api::v1;
-use quoin_cluster::commands::{EndComparison, RaiseFormat};
-use quoin_cluster::{Command, Format};
-
-fn upgraded() -> Leader {
-    let mut leader = Leader::of(3, None);
-    leader.upgrade();
-    leader.apply(&RaiseFormat { format: Format::V8, members: Default::default() }.into());
-    leader
-}
+use quoin_cluster::Command;
+use quoin_cluster::commands::EndComparison;
 
 fn node_says(leader: &mut Leader, node: u64, report: NodeReport) {
     leader.live.record_node_report(&leader.state.nodes()[&NodeId(node)], report);
@@ -19,7 +12,7 @@ fn node_says(leader: &mut Leader, node: u64, report: NodeReport) {
 
 /// Moves the copies of node 1 to node 4 while node 2 says this. Returns how many are kept on node 1.
 fn kept_after_a_move(report: impl Fn(&Leader) -> NodeReport) -> usize {
-    let mut leader = upgraded();
+    let mut leader = Leader::of(3, None);
     leader.attach("gw", 1, 100);
     leader.begin_move();
     leader.settle();
@@ -61,17 +54,12 @@ fn d1_a_replaced_copy_is_kept_while_it_may_have_what_another_one_lacks() {
 /// Whether a comparison begins at this second, when the gateway reports these nodes as behind.
 fn begins(leader: &mut Leader, second: u32, behind: &[u64]) -> bool {
     let attachments = vec![leader.good_report(behind)];
-    let heartbeat = v1::GatewayHeartbeatRequest {
-        gateway: "gw".into(),
-        attachments,
-        knows_comparisons: true,
-        ..Default::default()
-    };
+    let heartbeat = v1::GatewayHeartbeatRequest { gateway: "gw".into(), attachments, ..Default::default() };
     advance(&mut leader.live, second).record_gateway_report(quoin_types::InstanceId([1; 16]), &heartbeat);
     let mut surroundings = leader.live.surroundings();
     surroundings.unix_ms = 1000 * u64::from(second);
     leader.live.set_surroundings(surroundings);
-    let report = NodeReport { disk_format: 5, scrub_interval: Some(SECOND), ..NodeReport::default() };
+    let report = NodeReport { scrub_interval: Some(SECOND), ..NodeReport::default() };
     (1..=3).for_each(|node| node_says(leader, node, report.clone()));
     let commands = leader.duties.run(&leader.state, &leader.live, |all| &mut all.comparisons);
     commands.iter().for_each(|command| leader.apply(command));
@@ -80,7 +68,7 @@ fn begins(leader: &mut Leader, second: u32, behind: &[u64]) -> bool {
 
 #[test]
 fn v1_an_attached_volume_is_compared_once_it_is_in_sync_even_after_an_unclean_end() {
-    let mut leader = upgraded();
+    let mut leader = Leader::of(3, None);
     leader.attach("gw", 1, 100);
     leader.detach("gw", false);
     leader.attach("gw", 1, 100);
@@ -90,7 +78,7 @@ fn v1_an_attached_volume_is_compared_once_it_is_in_sync_even_after_an_unclean_en
 
 #[test]
 fn v2_only_a_comparison_of_all_copies_clears_a_difference() {
-    let mut leader = upgraded();
+    let mut leader = Leader::of(3, None);
     leader.attach("gw", 1, 100);
     let undecided = vec![v1::UndecidedExtent { offset: 65_536, snapshot: 0 }];
     let mut known = Vec::new();

@@ -2,9 +2,7 @@
 
 use super::*;
 use quoin_api::v1;
-use quoin_cluster::commands::{
-    Attach, ChangeHealth, CreateVolume, InitCluster, RegisterNode, ReportReplicas,
-};
+use quoin_cluster::commands::{Attach, ChangeHealth, CreateVolume, RegisterNode, ReportReplicas};
 use quoin_cluster::{Absence, Candidate, Cause, Command, Health, Node, State, VolumeSettings, apply};
 use quoin_types::{ClusterId, DiskId, Epoch, InstanceId};
 
@@ -29,9 +27,10 @@ struct Leader {
 impl Leader {
     /// Leads from second 100 on. The nodes have registered with earlier leaders.
     fn of(nodes: u64) -> Self {
-        let mut leader = Self { state: State::default(), live: Live::default() };
-        let command = Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers: BTreeMap::new() });
-        apply(&mut leader.state, &command).unwrap();
+        let mut leader = Self {
+            state: State::found(CLUSTER, Default::default(), BTreeMap::new(), Default::default()),
+            live: Live::default(),
+        };
         for number in 1..=nodes {
             leader.register(number, 1);
         }

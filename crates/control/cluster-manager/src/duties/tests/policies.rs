@@ -11,7 +11,6 @@ use quoin_cluster::policy::{KEPT_MAX, Keep, Policy};
 #[test]
 fn expired_snapshots_of_a_full_volume_are_deleted_until_there_is_room_and_no_further() {
     let (mut leader, mut duty) = (Leader::of(3, None), Policies::default());
-    leader.upgrade();
     leader.attach("gw", 1, 100);
     let (keep, prefix) = (Keep { last: 1, ..Keep::default() }, Some(String::new()));
     let policy = Policy { name: "p".to_owned(), every_seconds: 60, keep, prefix, ..Policy::default() };

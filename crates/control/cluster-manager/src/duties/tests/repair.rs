@@ -141,7 +141,6 @@ fn an_operator_who_cancels_a_replacement_has_time_to_do_something_else() {
 #[test]
 fn an_outdated_copy_that_has_caught_up_cancels_its_replacement_unless_its_node_is_faulty() {
     let mut leader = Leader::of(2, Some(1));
-    leader.upgrade();
     leader.attach("gw", 1, 100);
     leader.lose(2);
     let volume = leader.volume().clone();

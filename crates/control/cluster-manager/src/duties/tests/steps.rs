@@ -4,7 +4,7 @@ use super::*;
 use quoin_api::v1;
 use quoin_cluster::commands::{
     Attach, BeginChange, BeginSnapshot, ChangeHealth, CommitSnapshot, CreateVolume, Detach, EnterJoint,
-    FinishChange, InitCluster, RaiseFormat, RegisterNode, ReportReplicas, ResizeVolume, Shrink, Upgrade,
+    FinishChange, RegisterNode, ReportReplicas, ResizeVolume, Shrink,
 };
 use quoin_cluster::{
     Candidate, Cause, Command, HealthChange, ReplicaState, SegmentAt, SegmentChange, State, Volume,
@@ -30,9 +30,12 @@ pub(super) struct Leader {
 impl Leader {
     pub(super) fn of(replicas: u32, min_replicas: Option<u32>) -> Self {
         let (live, duties) = (Live::new(SECOND, at(100), ClusterTime::ZERO), Duties::new(10 * SECOND));
-        let mut leader = Self { state: State::default(), live, duties };
         let cluster_id = ClusterId([9; 16]);
-        leader.apply(&Command::InitCluster(InitCluster { cluster_id, managers: BTreeMap::new() }));
+        let mut leader = Self {
+            state: State::found(cluster_id, Default::default(), BTreeMap::new(), Default::default()),
+            live,
+            duties,
+        };
         for number in 1..=5_u8 {
             let (name, disk) = (format!("node-{number}"), DiskId([number; 16]));
             let node = RegisterNode { cluster_id, name, disk, start_count: 1, ..RegisterNode::default() };
@@ -73,14 +76,6 @@ impl Leader {
                 dropped,
             }));
         }
-    }
-
-    pub(super) fn upgrade(&mut self) {
-        self.apply(&Command::Upgrade(Upgrade { history: Default::default(), directories: BTreeMap::new() }));
-        self.apply(&Command::RaiseFormat(RaiseFormat {
-            format: quoin_cluster::Format::V6,
-            members: Default::default(),
-        }));
     }
 
     pub(super) fn volume(&self) -> &Volume {
@@ -173,7 +168,6 @@ impl Leader {
         let heartbeat = v1::GatewayHeartbeatRequest {
             gateway: name.to_owned(),
             attachments: Vec::from_iter(report),
-            knows_publications: true,
             ..Default::default()
         };
         advance(&mut self.live, second).record_gateway_report(process(number), &heartbeat);
@@ -324,7 +318,6 @@ fn a_volume_continues_with_one_of_two_copies_if_that_is_whole() {
 #[test]
 fn a_steward_stays_for_a_snapshot_that_begins_while_it_is_being_relieved() {
     let mut leader = Leader::of(3, None);
-    leader.upgrade();
     leader.attach("gw", 1, 100);
     leader.hear("gw", 1, 100, None);
     leader.detach("gw", false);
@@ -548,7 +541,6 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
 #[test]
 fn a_snapshot_has_the_size_that_its_volume_had_when_the_gateway_took_it() {
     let mut leader = Leader::of(3, None);
-    leader.upgrade();
     leader.attach("gw", 1, 100);
     leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }));
     let candidates = (1..=3)

@@ -29,7 +29,6 @@ fn clone(leader: &mut Leader, name: &str, label: &str) {
 #[test]
 fn a_temporary_clone_is_deleted_after_a_whole_day_that_is_known_to_have_no_clients() {
     let (mut leader, mut duty) = (Leader::of(3, None), TemporaryClones::default());
-    leader.upgrade();
     leader.attach("gw", 1, 100);
     leader.apply(&BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }.into());
     let epoch = leader.volume().epoch;

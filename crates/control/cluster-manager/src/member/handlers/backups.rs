@@ -5,9 +5,9 @@ use super::snapshots::check_memory;
 use super::{Context, Next, Refused, Step, Trigger, Until, other_request};
 use crate::view::{View, cluster_id};
 use quoin_api::v1;
+use quoin_cluster::Outcome;
 use quoin_cluster::backups::{RepositoryId, Task};
 use quoin_cluster::commands::{AbandonBackupJob, BeginBackup, BeginBackupJob};
-use quoin_cluster::{Feature, Outcome};
 use quoin_types::VolumeId;
 
 /// The longest name that a repository can list.
@@ -93,26 +93,11 @@ pub(super) fn with_repository<R>(
     cx: &Context<'_>,
     next: impl FnOnce(RepositoryId, v1::FindRepositoryReply) -> Step<R>,
 ) -> Next<R> {
-    cx.require(Feature::Backups.since())?;
     match cx.view().repository(name) {
         Ok((id, found)) => Ok(next(id, found)),
         Err(refused) if cx.view().is_opening(name) => cx.wait_or(Until::Decidable, refused),
         Err(refused) => Err(refused),
     }
-}
-
-/// Refuses a request whose job no mover of a repository could do.
-pub(super) fn check_movers_know(
-    kind: v1::BackupTaskKind,
-    action: &str,
-    (id, name): (RepositoryId, &str),
-    cx: &Context<'_>,
-) -> Result<(), Refused> {
-    if cx.live.online_movers().any(|(_, mover)| mover.has_open(id) && mover.kinds.contains(&kind)) {
-        return Ok(());
-    }
-    let message = format!("the movers of repository {name} are too old to {action}");
-    Err(Refused::precondition("mover_too_old", message, "upgrade one of them"))
 }
 
 pub(super) fn show(outcome: Outcome, cx: &Context<'_>) -> Result<v1::BackupJobStatus, Refused> {

@@ -8,12 +8,11 @@ use super::snapshots::check_memory;
 use super::volumes::{plan_creation, settings_of, until_created};
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::findings::is_hopeless;
-use crate::live::NodeReport;
 use crate::view::excluded;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginCloneSnapshot, CloneVolume, Flatten, ForgetSource, check_clone};
-use quoin_cluster::{Feature, Node, Outcome, Refusal, Snapshot, SnapshotState, Volume};
+use quoin_cluster::{Outcome, Refusal, Snapshot, SnapshotState, Volume};
 use quoin_types::SnapshotId;
 
 /// A clone of a volume takes two commands: one for a hidden snapshot, and one for the clone. Only the second has the
@@ -40,7 +39,6 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
         Trigger::Recheck(Until::Taken(id)) => Some(id),
         Trigger::Current | Trigger::Recheck(_) => None,
     };
-    check_upgraded(cx)?;
     let (volume, snapshot) = if is_of_volume {
         let volume = owner_of(cx.state, from)?;
         let own = volume.snapshots.iter().find(|snapshot| snapshot.for_clone == Some(cx.request_id));
@@ -72,7 +70,7 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
         return Ok(wait);
     }
     // A client may have written between an earlier report and this request.
-    let is_fresh = cx.live.is_report_newer(volume, waits_since(cx)) == Some(true);
+    let is_fresh = cx.live.is_report_newer(volume, waits_since(cx));
     match snapshot.or_else(|| cx.state.common_source(volume, idle_since(volume, cx).filter(|_| is_fresh))) {
         Some(snapshot) => Ok(Step::propose(CloneVolume {
             create,
@@ -139,32 +137,6 @@ pub(super) fn with_defaults(
     wanted
 }
 
-/// Refuses unless all managers and storage nodes know sources. An older node cannot say what a volume inherits, and would
-/// leave the source out of its catalog.
-pub(super) fn check_upgraded(cx: &Context<'_>) -> Result<(), Refused> {
-    cx.require(Feature::Sources.since())?;
-    check_nodes(cx, |report| report.knows_readers)
-}
-
-/// Refuses unless all storage nodes know something that came with version 0.3.0.
-pub(super) fn check_nodes(cx: &Context<'_>, knows: impl Fn(&NodeReport) -> bool) -> Result<(), Refused> {
-    let is_older = |node: &&Node| match cx.live.node_report(node) {
-        Some(report) => !knows(report),
-        // It would come back as what it was.
-        None => ["0.1.", "0.2."].iter().any(|older| node.version.starts_with(older)),
-    };
-    let older: Vec<String> =
-        cx.state.nodes().values().filter(is_older).map(|node| node.name.clone()).collect();
-    if older.is_empty() {
-        return Ok(());
-    }
-    let message = format!(
-        "not all storage nodes are upgraded; an older version runs on {}",
-        excluded::first_few(&older)
-    );
-    Err(Refused::precondition("nodes_too_old", message, "upgrade them first, or remove those that are gone"))
-}
-
 /// Refuses unless a gateway can take a snapshot of the volume now; `false` while a new leader cannot tell yet.
 pub(super) fn has_gateway(volume: &Volume, cx: &Context<'_>) -> Result<bool, Refused> {
     let name = &volume.name;
@@ -178,14 +150,13 @@ pub(super) fn has_gateway(volume: &Volume, cx: &Context<'_>) -> Result<bool, Ref
         let hint = "bring the gateway back; if it is gone for good, run `quoin volume detach` first";
         return Err(Refused::precondition("gateway_silent", message, hint));
     }
-    if cx.live.online_gateways().any(|(_, gateway)| gateway.knows_sources) {
+    if cx.live.online_gateways().next().is_some() {
         return Ok(true);
     }
     if cx.live.is_leader_new() && cx.has_time_for(super::TIME_TO_ANSWER) {
         return Ok(false);
     }
-    let message = "no gateway is online that is new enough for clones and rollbacks";
-    Err(Refused::precondition("no_gateway", message, "start or upgrade one: see `quoin gateway list`"))
+    Err(Refused::precondition("no_gateway", "no gateway is online", "start one: see `quoin gateway list`"))
 }
 
 pub(crate) fn flatten(request: &v1::FlattenVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {

@@ -1,16 +1,14 @@
 //! Gets the data keys of new volumes from gateways, has them wrapped anew, and finds out who can unwrap them.
 
-use super::clones::check_nodes;
 use super::lookup::{changed_volume, referred_to};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Until};
 use crate::live::{KeyWish, Wrapping};
 use quoin_api::v1;
 use quoin_cluster::commands::{Rewrap, key_of};
-use quoin_cluster::{Feature, Refusal, Volume};
+use quoin_cluster::{Refusal, Volume};
 use quoin_types::{GatewayId, KeyId, KeyName, WrappedKey};
 
 pub(crate) fn rewrap(request: &v1::RewrapVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
-    cx.require(Feature::Encryption.since())?;
     let name = key_name(&request.key)?;
     if request.volume.is_none() {
         return Ok(Step::Answer(v1::Volume::default()));
@@ -34,11 +32,6 @@ pub(super) fn with_key(
 ) -> Result<Option<v1::CreateVolumeRequest>, Refused> {
     let existing = from.and_then(|from| from.settings.wrapped_key.clone());
     let mut request = request.clone();
-    if existing.is_some() || !request.encrypt.is_empty() || !request.wrapped_key.is_empty() {
-        cx.require(Feature::Encryption.since())?;
-        // K4: an older node would leave the key out of its catalog.
-        check_nodes(cx, |report| report.knows_encryption)?;
-    }
     if request.encrypt.is_empty() {
         return Ok(Some(request));
     }
@@ -128,11 +121,10 @@ fn outcome(wish: &KeyWish, wrapping: Wrapping, cx: &Context<'_>) -> Result<Optio
 
 fn no_gateway_has(wish: &KeyWish, errors: &[(GatewayId, String)]) -> Refused {
     let Some(((gateway, error), others)) = errors.split_first() else {
-        let message = "no gateway is online that is new enough for encrypted volumes";
         return Refused::precondition(
             "no_gateway",
-            message,
-            "start or upgrade one: see `quoin gateway list`",
+            "no gateway is online",
+            "start one: see `quoin gateway list`",
         );
     };
     let keys = match wish.existing.as_ref().map(WrappedKey::name).filter(|name| **name != wish.name) {

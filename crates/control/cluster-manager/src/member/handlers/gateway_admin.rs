@@ -5,7 +5,7 @@ use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::live::Presence;
 use quoin_api::v1;
 use quoin_cluster::commands::ForceDetach;
-use quoin_cluster::{Feature, Volume, rules};
+use quoin_cluster::{Volume, rules};
 use quoin_types::GatewayId;
 use quoin_types::identity::{Principal, Role};
 
@@ -53,10 +53,8 @@ pub(crate) fn forget(
     }
     let plan = |cx: &mut Context<'_>| {
         let security = cx.state.security();
-        let revoke = !request.keep_certificate
-            && cx.state.supports(Feature::MemberRecords)
-            && security.has_authority()
-            && !security.is_revoked(&principal);
+        let revoke =
+            !request.keep_certificate && security.has_authority() && !security.is_revoked(&principal);
         let is_known = cx.live.gateways().contains_key(&gateway)
             || cx.state.gateways().contains(&gateway)
             || (revoke && security.members().contains_key(&principal));

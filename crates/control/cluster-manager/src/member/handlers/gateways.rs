@@ -5,14 +5,11 @@ use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
 use crate::findings::turns::Verdict;
 use crate::live::{Claim, GatewayClaimant, InUse};
-use crate::view;
+use crate::{versions, view};
 use quoin_api::v1;
-use quoin_cluster::commands::{
-    Attach, Detach, MarkLossy, NameSuccessor, check_admitted, check_knows_encryption, check_knows_sources,
-    check_knows_turns, check_unshared,
-};
+use quoin_cluster::commands::{Attach, Detach, MarkLossy, NameSuccessor, check_admitted, check_unshared};
 use quoin_cluster::rules::check_member_name;
-use quoin_cluster::{Feature, Outcome, Previous, Refusal, State, Volume};
+use quoin_cluster::{Outcome, Previous, Refusal, State, Volume};
 use quoin_types::identity::Role;
 use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId, WrappedKey};
 use std::time::Duration;
@@ -36,9 +33,9 @@ pub(crate) fn attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<
         return may_attach(request, cx);
     }
     cx.change(
-        |cx| match claim(&request.gateway, &request.instance, &request.machine, &request.gone, cx)? {
-            Claim::Free => may_attach(request, cx),
-            Claim::NotKnownYet => Ok(Step::Wait(Until::Decidable)),
+        |cx| match claim(&request.gateway, &request.instance, &request.gone, cx)? {
+            Claim::Free if has_known_version(request, cx)? => may_attach(request, cx),
+            Claim::Free | Claim::NotKnownYet => Ok(Step::Wait(Until::Decidable)),
             Claim::Taken(by) => Err(Refused::precondition("name_taken", by, NAME_HINT)),
         },
         |outcome, cx| match outcome {
@@ -46,25 +43,30 @@ pub(crate) fn attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<
             Outcome::Attached { volume, .. } if ![0, volume.0].contains(&request.volume_id) => {
                 Err(Refusal::VolumeGone(VolumeId(request.volume_id)).into())
             }
-            Outcome::Attached { volume, epoch, previous } => {
-                attached(request, volume, epoch, previous, cx.state)
-            }
+            Outcome::Attached { volume, epoch, previous } => attached(volume, epoch, previous, cx.state),
             _ => Err(other_request()),
         },
     )
 }
 
+/// Refuses a gateway that is too old. One of version 0.5.0 names its version only in heartbeats, so this is `false` until
+/// the leader has had one.
+fn has_known_version(request: &v1::AttachRequest, cx: &Context<'_>) -> Result<bool, Refused> {
+    let (name, instance) = (&request.gateway, instance_id(&request.instance)?);
+    if !request.version.is_empty() {
+        return versions::check(format_args!("gateway {name}"), &request.version).map(|()| true);
+    }
+    if let Some(why) = cx.live.why_too_old(name, instance) {
+        return Err(Refused::precondition(versions::TOO_OLD, why.text.clone(), ""));
+    }
+    Ok(cx.live.gateways().get(&GatewayId(name.clone())).is_some_and(|report| report.instance == instance))
+}
+
 /// Whether a gateway may use its name.
-fn claim(
-    name: &str,
-    instance: &[u8],
-    machine: &str,
-    gone: &[Vec<u8>],
-    cx: &mut Context<'_>,
-) -> Result<Claim, Refused> {
+fn claim(name: &str, instance: &[u8], gone: &[Vec<u8>], cx: &mut Context<'_>) -> Result<Claim, Refused> {
     let gone: Vec<InstanceId> = gone.iter().filter_map(|id| InstanceId::from_slice(id)).collect();
     let (name, instance) = (GatewayId(name.to_owned()), instance_id(instance)?);
-    let claimant = GatewayClaimant { name: &name, instance, machine, gone: &gone };
+    let claimant = GatewayClaimant { name: &name, instance, gone: &gone };
     Ok(cx.live.claim_of_gateway(cx.state, claimant))
 }
 
@@ -85,25 +87,12 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     {
         return Ok(step);
     }
-    // A rollback admits clients again within seconds. Only a gateway that cannot ask again gets its answer that late.
-    if volume.rollback.is_some() && request.knows_turns {
+    // A rollback admits clients again within seconds.
+    if volume.rollback.is_some() {
         quoin_types::mark!("source.client_queues_for_rollback");
         return Ok(queued(volume, "it is being rolled back".to_owned()));
     }
-    if let Some(rollback) = volume.rollback.as_ref().filter(|_| cx.has_time_for(TIME_TO_ATTACH)) {
-        return Ok(Step::Wait(Until::RolledBack(rollback.id)));
-    }
     check_admitted(volume, &gateway)?;
-    check_knows_sources(volume, &gateway, request.knows_sources)?;
-    check_knows_encryption(volume, &gateway, request.knows_encryption)?;
-    check_knows_turns(volume, &gateway, request.knows_turns)?;
-    if volume.access.publication_of(&gateway).is_some_and(|known| known.read_only)
-        && !request.knows_publications
-    {
-        let message =
-            format!("gateway {gateway} runs an older version, which cannot keep a volume read-only");
-        return Err(Refused::precondition("gateway_too_old", message, "upgrade it"));
-    }
     let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
     match cx.live.in_use(volume, Some(&gateway)).filter(|_| !volume.settings.shared) {
         Some(InUse::NotKnownYet { .. }) if !takes_over && cx.has_time_for(TIME_TO_ATTACH) => {
@@ -153,7 +142,7 @@ fn propose_attachment(
         gateway,
         instance: instance_id(&request.instance)?,
         expected_epoch: volume.epoch,
-        knows_sources: request.knows_sources && cx.state.supports(Feature::Sources),
+        knows_sources: true,
     }))
 }
 
@@ -170,7 +159,6 @@ fn wanted<'a>(request: &v1::AttachRequest, state: &'a State) -> Result<&'a Volum
 }
 
 fn attached(
-    request: &v1::AttachRequest,
     id: VolumeId,
     epoch: Epoch,
     previous: Option<Previous>,
@@ -182,8 +170,6 @@ fn attached(
         let message = format!("the attachment of epoch {epoch} has already been replaced");
         Refused::precondition("attached_meanwhile", message, "check `quoin volume show` and try again")
     })?;
-    // The command has only the name, which an encrypted volume may have by now.
-    check_knows_encryption(volume, &GatewayId(request.gateway.clone()), request.knows_encryption)?;
     Ok(v1::AttachReply {
         wrapped_keys: Vec::new(),
         volume: Some(view::with_reservations(view::gateway_volume(volume), volume)),
@@ -214,7 +200,13 @@ pub(crate) fn heartbeat(
         Trigger::Arrived => {
             check_member_name(&request.gateway, "a gateway")?;
             let gateway = GatewayId(request.gateway.clone());
-            match claim(&request.gateway, &request.instance, &request.machine, &request.gone, cx)? {
+            // A gateway shows why it may not use its name, but not why a heartbeat has failed.
+            if let Err(refused) = versions::check(format_args!("gateway {gateway}"), &request.version) {
+                cx.live.gateway_too_old(&gateway.0, instance_id(&request.instance)?, refused.message.clone());
+                return Ok(name_refused(refused.message, cx));
+            }
+            cx.live.gateway_accepted(&gateway.0);
+            match claim(&request.gateway, &request.instance, &request.gone, cx)? {
                 Claim::Free => {}
                 Claim::NotKnownYet => return Ok(name_refused(String::new(), cx)),
                 Claim::Taken(by) => {
@@ -242,7 +234,8 @@ pub(crate) fn heartbeat(
         Some((volume, epoch)) => Ok(Step::ProposeAlso(MarkLossy { volume, epoch }.into())),
         None => Ok(Step::Answer(v1::HeartbeatReply {
             known: true,
-            takes_packed: cx.state.supports(Feature::PackedReports),
+            // A gateway of version 0.5.0 does not pack its reports without this.
+            takes_packed: true,
             probe: next_probes(&GatewayId(request.gateway.clone()), cx),
             key_orders: cx.live.key_orders_for(&GatewayId(request.gateway.clone())),
             questions: cx.live.questions_for(Role::Gateway, &request.gateway),

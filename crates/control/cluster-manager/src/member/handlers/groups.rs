@@ -39,9 +39,6 @@ fn begin(request: &v1::CreateSnapshotGroupRequest, cx: &Context<'_>) -> Result<B
     check_volumes(&request.volumes)?;
     let volumes = request.volumes.iter().map(|name| cx.state.volume_called(name));
     let volumes: Vec<&Volume> = volumes.collect::<Result<_, _>>()?;
-    if let Some(why) = volumes.iter().find_map(|volume| cx.live.why_too_old_for_groups(volume)) {
-        return Err(Refused::precondition("gateway_too_old", why, "upgrade the gateways first"));
-    }
     if volumes.iter().all(|volume| volume.snapshot_named(&request.name).is_none()) {
         check_memory(&volumes, cx)?;
     }

@@ -6,9 +6,7 @@ use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::live::{InUse, Presence};
 use crate::view::millis;
 use quoin_api::v1;
-use quoin_cluster::commands::{
-    ClearReservations, HandOver, SetReservations, check_knows_encryption, check_knows_sources,
-};
+use quoin_cluster::commands::{ClearReservations, HandOver, SetReservations};
 use quoin_cluster::{Reservations, Volume};
 use quoin_types::{Epoch, GatewayId, VolumeId};
 use std::net::SocketAddr;
@@ -101,8 +99,6 @@ fn plan_hand_over(request: &v1::HandOverRequest, cx: &mut Context<'_>) -> Next<v
     }
     check_successor(&gateway, cx)?;
     // The sessions end before the successor asks for the volume, which is too late to refuse it.
-    check_knows_sources(volume, &gateway, cx.live.knows_sources(&gateway))?;
-    check_knows_encryption(volume, &gateway, cx.live.knows_encryption(&gateway))?;
     let has_it = volume.serving().is_some_and(|attachment| attachment.gateway == gateway);
     if !has_it && !check_has_keys(volume, &gateway, cx)? {
         return Ok(Step::Wait(Until::Decidable));

@@ -109,7 +109,7 @@ pub(super) fn until_certain<R>(volume: &Volume, in_use: &InUse, cx: &mut Context
     let is_certain = match in_use {
         InUse::NotKnownYet { .. } => false,
         // In a script, clients leave just before the request. A report that was on its way then still has them.
-        InUse::Clients { .. } => cx.live.is_report_newer(volume, since) == Some(true),
+        InUse::Clients { .. } => cx.live.is_report_newer(volume, since),
         InUse::Silent { .. } => true,
     };
     if is_certain || !cx.has_time_for(TIME_TO_ANSWER) {
@@ -129,7 +129,7 @@ pub(super) fn until_recounted<R>(
     let gateway = volume.serving()?.gateway.clone();
     let is_outdated = may_stay != Some(&gateway)
         && cx.live.gateway_presence(&gateway) == Presence::Online
-        && cx.live.is_report_newer(volume, waits_since(cx)) == Some(false);
+        && !cx.live.is_report_newer(volume, waits_since(cx));
     if is_outdated { until_certain(volume, &InUse::NotKnownYet { gateway }, cx) } else { None }
 }
 

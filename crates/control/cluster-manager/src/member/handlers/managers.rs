@@ -5,7 +5,7 @@ use crate::member::request::{AdmitManager, ConfirmMembers};
 use crate::peers::Introduction;
 use crate::raft::{MemberChange, Membership};
 use quoin_api::v1::{self, ChangeManagersReply};
-use quoin_cluster::{Command, Feature, Manager, Outcome};
+use quoin_cluster::{Command, Manager, Outcome};
 use quoin_types::{DirectoryId, quorum};
 use std::time::Duration;
 
@@ -206,7 +206,7 @@ fn check(cx: &Context<'_>) -> Result<(), Refused> {
     if let Trigger::Applied(Err(refusal)) = &cx.trigger {
         return Err(refusal.clone().into());
     }
-    cx.require(Feature::Directories.since())
+    Ok(())
 }
 
 /// The members with this number, newest last.
@@ -222,6 +222,9 @@ fn newcomer(number: u64, address: &str, cx: &mut Context<'_>) -> Result<Option<D
         if cx.has_time_for(ANSWERS_WITHIN) {
             cx.check_address = Some(address.to_owned());
             return Ok(None);
+        }
+        if let Some(refused) = cx.peers.too_old_at(address) {
+            return Err(refused.clone());
         }
         return Err(Refused::precondition(
             "manager_silent",

@@ -4,6 +4,7 @@ use super::lookup::instance_id;
 use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger};
 use crate::live::{Looked, MOVERS_MAX, MoverReport, Reach};
+use crate::versions;
 use crate::view::backups::orders;
 use crate::view::restores;
 use quoin_api::v1;
@@ -54,6 +55,10 @@ pub(crate) fn heartbeat(
 
 fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverReport, Refused> {
     rules::check_member_name(&request.name, "a mover")?;
+    // A mover names no version, but this task came with 0.5.0.
+    if !request.kinds().any(|kind| kind == v1::BackupTaskKind::Withdrawal) {
+        return Err(versions::too_old(format_args!("mover {}", request.name), None));
+    }
     if request.repositories.len().max(request.attempts.len()) > ENTRIES_MAX {
         return Err(Refused::invalid(&format!("a mover has at most {ENTRIES_MAX} repositories and jobs")));
     }
@@ -66,7 +71,6 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         address: tidy(&request.address),
         host: request.host.as_ref().map(|host| Host::reported(&host.machine, &host.name)),
         jobs_max: request.jobs_max as usize,
-        kinds: request.kinds().take(ENTRIES_MAX).collect(),
         repositories: Default::default(),
         done_bytes: request.attempts.iter().map(|attempt| (attempt.number, attempt.done_bytes)).collect(),
         stalled: Default::default(),

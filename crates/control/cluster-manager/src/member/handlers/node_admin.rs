@@ -10,7 +10,7 @@ use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
     AnnounceMaintenance, AnnounceManagerMaintenance, ClearDiskErrors, LabelNode, RemoveNode, SetNodeMode,
 };
-use quoin_cluster::{ClusterTime, Command, Feature, Mode, Node, Outcome, Process, Refusal, rules};
+use quoin_cluster::{ClusterTime, Command, Mode, Node, Outcome, Process, Refusal, rules};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -128,7 +128,6 @@ fn plan_maintenance(
     request: &v1::AnnounceMaintenanceRequest,
     cx: &mut Context<'_>,
 ) -> Next<v1::AnnounceMaintenanceReply> {
-    cx.require(Feature::Machines.since())?;
     let leaving = Leaving::called(&request.name, cx)?;
     let processes = leaving.processes();
     let length = Duration::from_millis(request.for_ms);
@@ -154,11 +153,7 @@ fn plan_maintenance(
         return Err(Refused::precondition("maintenance_unsafe", why, hint));
     }
     let at = cx.live.now();
-    let owner =
-        if cx.state.supports(Feature::MaintenanceOwners) { request.owner.clone() } else { String::new() };
-    let command = leaving.command(&request.name, owner, at, at.after(length));
-    // The leader notes the maintenance before it proposes it, so the command must not be refused for its format.
-    cx.require(command.needs())?;
+    let command = leaving.command(&request.name, request.owner.clone(), at, at.after(length));
     if !may_change_nothing(request) {
         cx.live.proposing_maintenance(&processes, at.after(length));
     }

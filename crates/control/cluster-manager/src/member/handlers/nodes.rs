@@ -4,15 +4,19 @@ use super::lookup::instance_id;
 use super::{Context, Next, Refused, Step, Trigger, Until, other_request};
 use crate::live::{Claim, NodeClaimant, NodeReport};
 use crate::member::address_of;
+use crate::versions;
 use quoin_api::{pools, v1};
 use quoin_cluster::commands::{RegisterNode, ReportReplicas, check_next_start, check_unformatted_disk};
 use quoin_cluster::planner::sizes::CopySize;
 use quoin_cluster::rules::check_member_name;
-use quoin_cluster::{Feature, Node, Outcome, Refusal, RefusalKind};
+use quoin_cluster::{Node, Outcome, Refusal, RefusalKind};
 use quoin_types::identity::Role;
 use quoin_types::limits::COPY_SIZES_MAX;
 use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, ReplicaId, SegmentId, StartMark, VolumeId};
 use std::time::Duration;
+
+/// The format that every disk is to have (rule E8). A later one may only be ordered once all roles know it.
+const DISK_FORMAT: u32 = 5;
 
 pub(crate) fn register(
     request: &v1::RegisterNodeRequest,
@@ -31,6 +35,7 @@ pub(crate) fn register(
 }
 
 fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next<v1::RegisterNodeReply> {
+    versions::check(format_args!("storage node {}", request.name), &request.version)?;
     match cx.trigger.clone() {
         Trigger::Arrived => return Ok(Step::Read),
         Trigger::Applied(result) => {
@@ -46,23 +51,6 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
     }
     if !request.pool.is_empty() {
         pools::check_name(&request.pool).map_err(|why| Refused::invalid(&why))?;
-        cx.require(Feature::Pools.since())?;
-    }
-    // D3: its catalog would lack the sources, so a rebuild could take an empty clone for a whole volume.
-    if !request.knows_readers && cx.state.has_sources() {
-        let message = "this storage node is too old for a cluster with clones or rollbacks";
-        return Err(Refused::precondition("nodes_too_old", message, "upgrade it to version 0.3.0 or later"));
-    }
-    // K4: likewise for the wrapped keys, without which a rebuild would take ciphertext for data.
-    if !request.knows_encryption && cx.state.has_encrypted_volumes() {
-        let message = "this storage node is too old for a cluster with encrypted volumes";
-        return Err(Refused::precondition("nodes_too_old", message, "upgrade it to version 0.3.0 or later"));
-    }
-    // E8: it could not take the copies of a volume that uses its reserve.
-    if !request.knows_snapshot_reserve && cx.state.has_snapshot_reserve() {
-        let message =
-            "this storage node is too old for a cluster whose volumes may have more than 1,024 snapshots";
-        return Err(Refused::precondition("nodes_too_old", message, "upgrade it to version 0.4.0 or later"));
     }
     if let Some(next) = name_conflict(request, cx)? {
         return Ok(next);
@@ -81,7 +69,7 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
         return Ok(Step::Answer(reply(this, NodeId(0))));
     }
     given.ok_or_else(|| Refused::invalid("a formatted disk names its cluster"))?;
-    let node = register_command(request, this, cx.state.supports(Feature::Machines))?;
+    let node = register_command(request, this)?;
     if request.asks {
         check_next_start(cx.state, &node, start_mark(&request.last_mark)?)?;
         return Ok(running_original(request, cx)?.unwrap_or(Step::Answer(reply(this, NodeId(0)))));
@@ -173,9 +161,6 @@ fn registered(
         host: request.host.clone(),
         capacity_bytes: request.capacity_bytes,
         replica_limit: request.replica_limit.clone(),
-        knows_readers: request.knows_readers,
-        knows_encryption: request.knows_encryption,
-        disk_errors: Some(v1::DiskErrors::default()),
         more_unchecked: true,
         ..NodeReport::default()
     };
@@ -189,6 +174,7 @@ fn reply(cluster_id: ClusterId, node: NodeId) -> v1::RegisterNodeReply {
         cluster_id: cluster_id.0.to_vec(),
         node: node.0,
         disk_errors: None,
+        // A node of version 0.5.0 with a pool does not start without this.
         knows_pools: true,
     }
 }
@@ -210,7 +196,6 @@ fn is_same(known: &Node, request: &RegisterNode) -> bool {
 fn register_command(
     request: &v1::RegisterNodeRequest,
     cluster_id: ClusterId,
-    with_machine: bool,
 ) -> Result<RegisterNode, Refused> {
     let instance = if request.instance.is_empty() { None } else { Some(instance_id(&request.instance)?) };
     Ok(RegisterNode {
@@ -225,7 +210,7 @@ fn register_command(
         pool: if request.pool == pools::DEFAULT { String::new() } else { request.pool.clone() },
         capacity_bytes: request.capacity_bytes,
         version: request.version.clone(),
-        machine: if with_machine { request.machine.clone() } else { String::new() },
+        machine: request.machine.clone(),
     })
 }
 
@@ -251,12 +236,11 @@ pub(crate) fn heartbeat(
             damaged_extents: request.damaged_extents,
             damaged_volumes: request.damaged_volumes.clone(),
             lacking: request.lacking.iter().take(LACKING_MAX).copied().collect(),
-            disk_errors: request.disk_errors,
+            disk_errors: request.disk_errors.unwrap_or_default(),
             lacks_more: request.lacks_more,
             unchecked: request.unchecked.iter().take(UNCHECKED_MAX).copied().map(VolumeId).collect(),
             more_unchecked: request.more_unchecked || request.unchecked.len() > UNCHECKED_MAX,
             scrub_interval: request.scrub_interval_ms.map(Duration::from_millis),
-            knows_losses: request.knows_losses,
             filesystem_full: request.filesystem_full,
             filesystem: request.filesystem.clone(),
             unbacked_bytes: 0,
@@ -266,10 +250,6 @@ pub(crate) fn heartbeat(
             reads_fail: request.reads_fail_ms.map(Duration::from_millis),
             copy_sizes: copy_sizes(&request.copy_sizes),
             leaving: request.leaving,
-            knows_readers: request.knows_readers,
-            knows_encryption: request.knows_encryption,
-            knows_snapshot_reserve: request.knows_snapshot_reserve,
-            disk_format: request.disk_format,
             without_lease: request.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
         };
         known = record_report(node, disk_id(&request.disk)?, start_count, report, cx);
@@ -279,9 +259,9 @@ pub(crate) fn heartbeat(
             cx.live.hear_node_clock(node.id, request.unix_ms, cx.unix_ms);
         }
     }
-    // The state lacks the node's machine, because it registered with older managers: it must register again.
+    // A node that has registered while the state had format 4 must register again, so that its machine is recorded.
     let is_elsewhere = |node: &Node| !request.machine.is_empty() && node.machine != request.machine;
-    if known && cx.state.supports(Feature::Machines) && !request.leaving {
+    if known && !request.leaving {
         known = !cx.state.nodes().get(&node).is_some_and(is_elsewhere);
     }
     let is_there = |node: &Node| node.health.is_online() && node.start_count == start_count;
@@ -290,10 +270,7 @@ pub(crate) fn heartbeat(
     }
     let silent = cx.duties.abandoned.to_check().map(|instance| instance.0.to_vec()).collect();
     let inspect = if known { cx.live.inspected(node, &request.inspected) } else { Vec::new() };
-    let for_reserve = cx.duties.reserve.next_disk_format(cx.state, request.disk_format);
-    let disk_format = for_reserve
-        .max(cx.live.next_disk_format(cx.state, request.disk_format, request.knows_losses))
-        .unwrap_or(0);
+    let disk_format = if known && request.disk_format < DISK_FORMAT { DISK_FORMAT } else { 0 };
     let name = cx.state.nodes().get(&node).filter(|_| known).map(|node| &node.name);
     Ok(Step::Answer(v1::HeartbeatReply {
         questions: name.map(|name| cx.live.questions_for(Role::StorageNode, name)).unwrap_or_default(),
@@ -325,7 +302,7 @@ fn copy_sizes(reported: &[v1::CopySize]) -> Vec<CopySize> {
 }
 
 /// Records a report if it comes from the start that is registered, and returns whether it does. Any other process must
-/// register again, and will be refused.
+/// register again, and will be refused. So must one that is too old, and has registered with earlier managers.
 fn record_report(
     node: NodeId,
     disk: DiskId,
@@ -334,7 +311,8 @@ fn record_report(
     cx: &mut Context<'_>,
 ) -> bool {
     let this_start = |node: &&Node| node.disk == disk && node.start_count == start_count;
-    let node = cx.state.nodes().get(&node).filter(this_start);
+    let is_recent = |node: &&Node| versions::check(&node.name, &node.version).is_ok();
+    let node = cx.state.nodes().get(&node).filter(this_start).filter(is_recent);
     if let Some(node) = node {
         cx.live.record_node_report(node, report);
     }

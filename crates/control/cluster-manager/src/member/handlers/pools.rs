@@ -9,7 +9,7 @@ use quoin_api::v1;
 use quoin_cluster::planner::away::is_expected;
 use quoin_cluster::planner::capacity::shared_out;
 use quoin_cluster::space::Need;
-use quoin_cluster::{Feature, Labels, Node, Placement, State, Volume, rules};
+use quoin_cluster::{Labels, Node, Placement, State, Volume, rules};
 use quoin_types::NodeId;
 use quoin_types::units::size::Size;
 use std::collections::BTreeMap;
@@ -26,7 +26,6 @@ pub(super) fn new_labels(
     request: &v1::ModifyVolumeRequest,
     cx: &Context<'_>,
 ) -> Result<Option<Labels>, Refused> {
-    cx.require(Feature::Pools.since())?;
     let volume = referred_to(cx.state, request.volume.as_ref())?;
     let former = &volume.settings.placement;
     let on = request.on.as_ref().map_or(&former.on, |on| &on.labels);

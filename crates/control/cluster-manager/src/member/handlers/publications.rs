@@ -5,10 +5,7 @@ use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::live::{InUse, Presence};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
-use quoin_cluster::commands::{
-    PublishVolume, SetContent, WithdrawPublication, check_knows_encryption, check_knows_sources,
-    check_knows_turns,
-};
+use quoin_cluster::commands::{PublishVolume, SetContent, WithdrawPublication};
 use quoin_cluster::{Access, Content, Publication, RefusalKind, rules};
 use quoin_types::GatewayId;
 
@@ -40,9 +37,6 @@ fn plan_publication(request: &v1::PublishVolumeRequest, cx: &mut Context<'_>) ->
             return Ok(Step::Wait(Until::Decidable));
         }
         check_gateway(&gateway, cx)?;
-        check_knows_sources(volume, &gateway, cx.live.knows_sources(&gateway))?;
-        check_knows_encryption(volume, &gateway, cx.live.knows_encryption(&gateway))?;
-        check_knows_turns(volume, &gateway, cx.live.knows_turns(&gateway))?;
     }
     let may_stay = Some(&gateway).filter(|_| !request.read_only);
     match cx.live.in_use(volume, may_stay).filter(|_| volume.access == Access::Open) {
@@ -70,13 +64,6 @@ fn check_gateway(gateway: &GatewayId, cx: &Context<'_>) -> Result<(), Refused> {
             "gateway_unknown",
             message,
             "`quoin gateway list` shows the gateways",
-        ));
-    }
-    if !cx.live.knows_publications(gateway) {
-        return Err(Refused::precondition(
-            "gateway_too_old",
-            format!("gateway {gateway} runs an older version"),
-            "upgrade it",
         ));
     }
     Ok(())

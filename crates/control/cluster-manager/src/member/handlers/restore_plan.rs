@@ -10,7 +10,7 @@ use crate::view::excluded;
 use quoin_api::v1;
 use quoin_cluster::commands::{CreateVolume, RestoreVolume};
 use quoin_cluster::restores::UnclaimedPin;
-use quoin_cluster::{Format, HasSettings, RefusalKind, State, Volume, VolumeSettings, rules};
+use quoin_cluster::{HasSettings, RefusalKind, State, Volume, VolumeSettings, rules};
 use quoin_types::{NodeId, WrappedKey};
 use std::collections::BTreeMap;
 
@@ -72,8 +72,7 @@ pub(super) fn describe(restore: &RestoreVolume, pin: &UnclaimedPin, cx: &Context
 fn wrappings(state: &State, UnclaimedPin { task, found, .. }: &UnclaimedPin) -> Vec<WrappedKey> {
     let Some(last) = &found.wrapped_key else { return Vec::new() };
     let is_local = state.cluster_id() == Some(task.backup.cluster_id);
-    let original =
-        state.volumes().get(&task.backup.volume_id).filter(|_| is_local && state.format() >= Format::V7);
+    let original = state.volumes().get(&task.backup.volume_id).filter(|_| is_local);
     let current = original.and_then(|volume| volume.settings.wrapped_key.as_ref());
     let current = current.filter(|key| key.id() == last.id());
     let stored = std::iter::once(last).chain(&found.other_keys);

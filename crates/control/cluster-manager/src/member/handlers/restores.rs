@@ -3,8 +3,7 @@
 //! A restore takes two commands: one for the job that pins the backup, and one that claims the pin. Only the second has
 //! the request's id. A request that is repeated finds the job or the pin by the backup and the volume that it is for.
 
-use super::backups::{check_movers_know, check_names, show};
-use super::clones::check_upgraded;
+use super::backups::{check_names, show};
 use super::lookup::volume_of;
 use super::restore_plan::{describe, plan};
 use super::volumes::{settings_of, until_created};
@@ -15,7 +14,7 @@ use quoin_cluster::backups::{Job, JobStage, Task};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginBackupJob, BeginPin};
 use quoin_cluster::restores::{BackupRef, PinPrefix, PinTask, PinTerms, UnclaimedPin, UnpinTask};
-use quoin_cluster::{Feature, Format, Outcome, Refusal, RefusalKind, rules};
+use quoin_cluster::{Outcome, Refusal, RefusalKind, rules};
 use quoin_types::VolumeId;
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -41,7 +40,7 @@ pub(crate) fn create(request: &v1::RestoreVolumeRequest, cx: &mut Context<'_>) -
     Ok(plan(request, wanted, &pin, cx)?.map_or(Step::Wait(Until::Decidable), Step::propose))
 }
 
-/// The dry run of [`create`]. It is a method of its own, because an older manager would ignore a flag.
+/// The dry run of [`create`].
 pub(crate) fn rehearse(request: &v1::PlanRestoreRequest, cx: &mut Context<'_>) -> Next<v1::RestorePlan> {
     let Some(request @ v1::RestoreVolumeRequest { volume: Some(wanted), .. }) = &request.restore else {
         return Err(Refused::invalid("the request names no volume"));
@@ -70,7 +69,6 @@ fn pinned_for_new<R>(
     is_trial: bool,
     cx: &mut Context<'_>,
 ) -> Awaited<UnclaimedPin, R> {
-    check_upgraded(cx)?;
     // No backup is pinned for a request that is bound to fail.
     rules::check_volume_name(name)?;
     if cx.state.volume_named(name).is_some() {
@@ -136,7 +134,7 @@ pub(super) fn until_checked<R>(
     let has_asked = cx.state.backups().unclaimed().any(|pin| is_own(&pin.task))
         || cx.state.backups().pending().any(|job| matches!(&job.task, Task::Pin(task) if is_own(task)));
     // Otherwise it writes nothing, because the repository may refuse that by now.
-    let terms = PinTerms { no_pin: !has_asked && check_knows_no_pin(backup, cx).is_ok(), ..usual };
+    let terms = PinTerms { no_pin: !has_asked, ..usual };
     Ok(pinned_on(terms, Some(&backup.to_message()), volume, cx)?.break_value())
 }
 
@@ -153,10 +151,7 @@ pub(super) fn pinned_on<R>(
         Continue(backup) => backup,
         Break(step) => return Ok(Break(step)),
     };
-    if terms.no_pin {
-        check_knows_no_pin(&backup, cx)?;
-    }
-    let terms = (cx.state.format() >= Format::V7).then_some(terms);
+    let terms = Some(terms);
     let owner = owner(volume, cx);
     let is_own = |task: &PinTask| task.backup == backup && task.owner == owner && task.terms == terms;
     let spent = &mut cx.duties.unclaimed_pins.spent;
@@ -180,17 +175,6 @@ pub(super) fn pinned_on<R>(
 fn owner(volume: &str, cx: &Context<'_>) -> String {
     let cluster = cx.state.cluster_id().map(|id| id.to_string()).unwrap_or_default();
     format!("volume {volume} of cluster {cluster}")
-}
-
-/// An older mover would try to write the pin all the same.
-fn check_knows_no_pin(backup: &BackupRef, cx: &Context<'_>) -> Result<(), Refused> {
-    cx.require(Format::V7)?;
-    check_movers_know(
-        v1::BackupTaskKind::WithoutPin,
-        "restore without a pin",
-        (backup.repository_id, &backup.repository),
-        cx,
-    )
 }
 
 /// What the mover has found that stands in the way of a restore.
@@ -225,7 +209,6 @@ pub(super) fn await_job<R>(job: &Job, cx: &Context<'_>) -> Next<R> {
 
 /// The backup that a request names, with the id of its repository.
 fn resolved<R>(backup: Option<&v1::BackupRef>, cx: &Context<'_>) -> Awaited<BackupRef, R> {
-    cx.require(Feature::Backups.since())?;
     let backup = backup.ok_or_else(|| Refused::invalid("the request names no backup"))?;
     check_names(&backup.volume, &backup.name)?;
     let (repository_id, repository) = match cx.view().repository(&backup.repository) {

@@ -1,7 +1,7 @@
 //! An operator's request to roll volumes back (rule F7). It only takes the first step; the leader's duties take the
 //! others, whether or not anybody waits.
 
-use super::clones::{check_upgraded, has_gateway};
+use super::clones::has_gateway;
 use super::lookup::{owner_of, snapshot_referred_to, until_unused, visible_snapshot};
 use super::restores::{end_trial, pinned_on, terms, until_pinned};
 use super::snapshots::{check_memory, snapshot_of};
@@ -31,7 +31,6 @@ pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> 
 }
 
 fn plan(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
-    check_upgraded(cx)?;
     for to in &request.to {
         cx.caller.may_replace(owner_of(cx.state, to)?, "roll back")?;
     }

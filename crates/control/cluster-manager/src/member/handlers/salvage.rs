@@ -5,7 +5,7 @@ use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Until};
 use crate::remains::{NoSalvage, Remains};
 use quoin_api::v1::{self, SalvageLoss};
 use quoin_cluster::commands::{Salvage, SalvageSegment};
-use quoin_cluster::{Feature, SegmentAt, Volume};
+use quoin_cluster::{SegmentAt, Volume};
 use quoin_types::{ReplicaId, SnapshotId};
 
 /// Answers with the plan, and carries it out first if it is the one that the operator has accepted.
@@ -14,7 +14,6 @@ pub(crate) fn salvage(request: &v1::SalvageVolumeRequest, cx: &mut Context<'_>) 
 }
 
 fn plan(request: &v1::SalvageVolumeRequest, cx: &mut Context<'_>) -> Next<v1::SalvagePlan> {
-    cx.require(Feature::OutdatedCopies.since())?;
     let volume = referred_to(cx.state, request.volume.as_ref())?;
     let members = volume.served_segments().iter().flat_map(|segment| segment.members());
     for (replica, _) in members.filter(|(replica, _)| cx.state.is_there(replica)) {
@@ -70,7 +69,7 @@ fn refusal(why: NoSalvage, volume: &Volume, cx: &Context<'_>) -> Refused {
                 "storage node {} has not described its copy of volume `{name}`",
                 cx.view().node_name(node)
             ),
-            "try again; if it runs an older version, upgrade it first",
+            "try again",
         ),
         NoSalvage::NothingLeft(index) => Refused::precondition(
             "no_copy_left",

@@ -7,7 +7,7 @@ use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginSnapshot, DeleteSnapshot, HoldSnapshot};
 use quoin_cluster::planner::capacity::snapshots_with_another;
-use quoin_cluster::{Feature, Outcome, Refusal, RefusalKind, Snapshot, SnapshotState, Volume};
+use quoin_cluster::{Outcome, Refusal, RefusalKind, Snapshot, SnapshotState, Volume};
 use quoin_types::SnapshotId;
 use std::collections::BTreeSet;
 
@@ -73,17 +73,14 @@ pub(crate) fn delete(request: &v1::DeleteSnapshotRequest, cx: &Context<'_>) -> N
 }
 
 pub(crate) fn hold(request: &v1::HoldSnapshotRequest, cx: &mut Context<'_>) -> Next<v1::HoldSnapshotReply> {
-    let plan = |cx: &mut Context<'_>| {
-        cx.require(Feature::Sources.since())?;
-        match snapshot_referred_to(cx.state, request.snapshot.as_ref()) {
-            Err(refused) if request.release && refused.kind == RefusalKind::NotFound => {
-                Ok(Step::Answer(v1::HoldSnapshotReply::default()))
-            }
-            Err(refused) => Err(refused),
-            Ok((volume, snapshot)) => {
-                let (hold, release) = (request.hold.clone(), request.release);
-                Ok(Step::propose(HoldSnapshot { volume: volume.id, snapshot: snapshot.id, hold, release }))
-            }
+    let plan = |cx: &mut Context<'_>| match snapshot_referred_to(cx.state, request.snapshot.as_ref()) {
+        Err(refused) if request.release && refused.kind == RefusalKind::NotFound => {
+            Ok(Step::Answer(v1::HoldSnapshotReply::default()))
+        }
+        Err(refused) => Err(refused),
+        Ok((volume, snapshot)) => {
+            let (hold, release) = (request.hold.clone(), request.release);
+            Ok(Step::propose(HoldSnapshot { volume: volume.id, snapshot: snapshot.id, hold, release }))
         }
     };
     cx.change(plan, |_, cx| {

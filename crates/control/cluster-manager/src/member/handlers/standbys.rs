@@ -1,8 +1,8 @@
 //! Requests to create and promote standbys, and to demote volumes (rules B6 to B9). Like restores, those that need a pin
 //! take several commands, of which only the last has the request's id.
 
-use super::backups::{check_movers_know, show, with_repository};
-use super::clones::{check_upgraded, has_gateway};
+use super::backups::{show, with_repository};
+use super::clones::has_gateway;
 use super::lookup::{changed_volume, until_unused};
 use super::restores::{self, await_job, check_awaited_job, pinned, until_checked};
 use super::snapshots::check_memory;
@@ -39,7 +39,6 @@ pub(crate) fn list(_: &v1::ListStandbysRequest, cx: &Context<'_>) -> Next<v1::Li
 
 pub(crate) fn convert(request: &v1::ConvertToStandbyRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let plan = |cx: &mut Context<'_>| {
-        check_upgraded(cx)?;
         let volume = cx.state.volume_called(&request.volume)?;
         let (job, size_bytes) = match pinned(request.backup.as_ref(), &volume.name, cx)? {
             Continue(pin) => (pin.job, pin.found.size_bytes),
@@ -187,9 +186,7 @@ fn until_grown<R>(volume: &Volume, size_bytes: u64, cx: &Context<'_>) -> Result<
             .map(Some);
     }
     Ok(Some(match candidates(volume.fewest_replicas(), cx)? {
-        Some(candidates) => {
-            Step::ProposeAlso(GrowStandby { name, size_bytes, candidates }.or_resize(cx.state))
-        }
+        Some(candidates) => Step::ProposeAlso(GrowStandby { name, size_bytes, candidates }.into()),
         None => Step::Wait(Until::Decidable),
     }))
 }
@@ -228,8 +225,6 @@ fn until_snapshot_is_possible<R>(
 
 pub(crate) fn demote(request: &v1::DemoteVolumeRequest, cx: &mut Context<'_>) -> Next<v1::BackupJobStatus> {
     let plan = |cx: &mut Context<'_>| {
-        // An older storage node would leave the demotion out of its catalog.
-        check_upgraded(cx)?;
         let volume = cx.state.volume_called(&request.volume)?;
         let step = with_repository(&request.repository, cx, |repository_id, found| {
             let (expected_epoch, repository) = (volume.epoch, found.name);
@@ -249,14 +244,9 @@ pub(crate) fn withdraw_demotion(
     let plan = |cx: &mut Context<'_>| {
         let volume = cx.state.volume_called(&request.volume)?;
         check_memory(&[volume], cx)?;
-        let step = with_repository(&request.repository, cx, |repository_id, found| {
+        with_repository(&request.repository, cx, |repository_id, found| {
             Step::propose(WithdrawDemotion { volume: volume.id, repository_id, repository: found.name })
-        })?;
-        if let Step::Propose(Command::WithdrawDemotion(command)) = &step {
-            let repository = (command.repository_id, command.repository.as_str());
-            check_movers_know(v1::BackupTaskKind::Withdrawal, "withdraw a demotion", repository, cx)?;
-        }
-        Ok(step)
+        })
     };
     cx.change(plan, show)
 }

@@ -19,8 +19,7 @@ use quoin_cluster::commands::{
     RetainUnused, RetainVolume, changed_limits, check_unpublished,
 };
 use quoin_cluster::{
-    Candidate, Command, Feature, Format, HasSettings, Outcome, Refusal, State, Volume, VolumeSettings,
-    VolumeStage, rules,
+    Candidate, Command, HasSettings, Outcome, Refusal, State, Volume, VolumeSettings, VolumeStage, rules,
 };
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use quoin_types::{IoLimits, VolumeId};
@@ -95,8 +94,9 @@ fn with_copies(request: &v1::CreateVolumeRequest, state: &State) -> v1::CreateVo
     request
 }
 
-pub(crate) fn check_sharing(_: &v1::CheckSharingRequest, cx: &Context<'_>) -> Next<v1::CheckSharingReply> {
-    cx.require(Feature::Sharing.since())?;
+/// Clients of version 0.5.0 ask this before they create a shared volume, and to see whether a leader answers.
+#[expect(clippy::unnecessary_wraps, reason = "all handlers have this type")]
+pub(crate) fn check_sharing(_: &v1::CheckSharingRequest, _: &Context<'_>) -> Next<v1::CheckSharingReply> {
     Ok(Step::Answer(v1::CheckSharingReply {}))
 }
 
@@ -160,7 +160,6 @@ pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Nex
 pub(crate) fn limit(request: &v1::LimitVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
     let change = request.change.unwrap_or_default().into();
     if request.volume.is_none() {
-        cx.require(Format::V6)?;
         changed_limits(IoLimits::default(), change)?;
         return Ok(Step::Answer(v1::Volume::default()));
     }
@@ -179,10 +178,8 @@ pub(crate) fn rename(request: &v1::RenameVolumeRequest, cx: &mut Context<'_>) ->
         let rename =
             RenameVolume { volume: volume.id, name: request.name.clone(), expected_epoch: volume.epoch };
         rename.check(cx.state)?;
-        let rename = Command::from(rename);
-        cx.require(rename.needs())?;
         let wait = until_closed(volume, "disconnect its clients first: they know it by its name", cx)?;
-        Ok(wait.unwrap_or(Step::Propose(rename)))
+        Ok(wait.unwrap_or(Step::propose(rename)))
     };
     change_closed(plan, cx)
 }
@@ -213,7 +210,6 @@ pub(crate) fn delete(request: &v1::DeleteVolumeRequest, cx: &mut Context<'_>) ->
 }
 
 pub(crate) fn retain(request: &v1::RetainVolumeRequest, cx: &mut Context<'_>) -> Next<v1::DeleteVolumeReply> {
-    cx.require(Feature::Sources.since())?;
     let request = request.delete.as_ref().ok_or_else(|| Refused::invalid("the request names no volume"))?;
     delete_with(request, true, cx)
 }
@@ -269,9 +265,7 @@ pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<C
 
 /// Like [`candidates`], for new segments, which can begin with fewer copies (rule C9).
 fn candidates_for(settings: &VolumeSettings, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
-    let fewest =
-        if cx.state.supports(Feature::Outages) { settings.fewest_replicas() } else { settings.replicas };
-    at_least(fewest, settings.replicas, cx)
+    at_least(settings.fewest_replicas(), settings.replicas, cx)
 }
 
 fn at_least(fewest: u32, replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {

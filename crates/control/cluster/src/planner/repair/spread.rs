@@ -5,7 +5,7 @@ use crate::commands::SegmentChange;
 use crate::crowding::Domain;
 use crate::planner::placement::Beside;
 use crate::planner::sizes::Size;
-use crate::{Feature, Reason, State, Volume, VolumeStage};
+use crate::{Reason, State, Volume, VolumeStage};
 use std::collections::BTreeSet;
 
 /// How many volumes are considered at once.
@@ -14,7 +14,7 @@ const CONSIDERED: usize = 64;
 /// Some of the volumes whose copies are in fewer machines or zones than they could be now.
 pub(super) fn volumes<'a>(state: &'a State, situation: &Situation<'_>) -> Vec<(&'a Volume, Domain)> {
     let mut found = Vec::new();
-    if !state.supports(Feature::Outages) || state.index.crowded.is_empty() {
+    if state.index.crowded.is_empty() {
         return found;
     }
     for (index, domain) in Domain::ALL.into_iter().enumerate() {

@@ -4,16 +4,13 @@
 use super::{Places, Plan, Situation};
 use crate::commands::{PlaceAgain, can_begin_without, unwritten_on};
 use crate::planner::placement::Beside;
-use crate::{Feature, Node, State, Volume};
+use crate::{Node, State, Volume};
 use std::collections::BTreeMap;
 
 /// The most volumes of one node that a plan considers.
 const VOLUMES_MAX: usize = 64;
 
 pub(super) fn plan(state: &State, situation: &Situation<'_>, places: &mut Places<'_>, plan: &mut Plan) {
-    if !state.supports(Feature::Refill) {
-        return;
-    }
     for node in state.nodes().values() {
         let Some(left) = situation.lost_in(node) else { continue };
         let is_lost = plan.outage.is_none() && (left.is_zero() || node.is_drained());

@@ -4,14 +4,15 @@ use proptest::prelude::*;
 use quoin_cluster::commands::{
     AbortChange, AssignSteward, Attach, BeginChange, BeginSnapshot, ChangeHealth, CommitSnapshot,
     CreateVolume, DeleteSnapshot, DeleteVolume, Detach, EnterJoint, FinishChange, InitCluster, MarkLossy,
-    RegisterNode, RemoveNode, ReportReplicas, ResizeVolume, Shrink,
+    RaiseFormat, RegisterNode, RemoveNode, ReportReplicas, ResizeVolume, Shrink, Upgrade,
 };
 use quoin_cluster::{
-    Candidate, Cause, ClusterTime, Command, HealthChange, ReplicaState, SegmentAt, SegmentChange, State,
-    Volume, VolumeSettings, apply,
+    Candidate, Cause, ClusterTime, Command, Format, HealthChange, Manager, ReplicaState, SegmentAt,
+    SegmentChange, State, Volume, VolumeSettings, apply,
 };
 use quoin_types::{
-    ClusterId, DiskId, Durability, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, SnapshotId, VolumeId,
+    ClusterId, DirectoryId, DiskId, Durability, Epoch, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId,
+    SnapshotId, VolumeId,
 };
 
 pub(crate) const CLUSTER: ClusterId = ClusterId([9; 16]);
@@ -23,9 +24,28 @@ pub(crate) fn initialised() -> State {
 
 /// A state with an identity and the given number of nodes, each on the disk of the same number.
 pub(crate) fn initialised_with(nodes: u8) -> State {
+    with_nodes(founded(), nodes)
+}
+
+/// The same as an earlier release has left it. It is for tests of migrations, and of replaying old logs.
+pub(crate) fn in_old_format(format: Format, nodes: u8) -> State {
     let mut state = State::default();
     let managers = [(1, "m1:1".to_owned())].into();
-    apply(&mut state, &Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers })).unwrap();
+    apply(&mut state, &InitCluster { cluster_id: CLUSTER, managers }.into()).unwrap();
+    if format > Format::V4 {
+        let directories = [(1, DirectoryId([1; 16]))].into();
+        apply(&mut state, &Upgrade { history: HistoryId([1; 16]), directories }.into()).unwrap();
+        apply(&mut state, &RaiseFormat { format, members: [1].into() }.into()).unwrap();
+    }
+    with_nodes(state, nodes)
+}
+
+pub(crate) fn founded() -> State {
+    let manager = Manager { number: 1, address: "m1:1".to_owned(), directory: Some(DirectoryId([1; 16])) };
+    State::found(CLUSTER, HistoryId([1; 16]), [(1, manager)].into(), Default::default())
+}
+
+fn with_nodes(mut state: State, nodes: u8) -> State {
     for number in 1..=nodes {
         apply(&mut state, &Command::RegisterNode(node(number, number, 1))).unwrap();
     }

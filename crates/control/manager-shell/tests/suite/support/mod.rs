@@ -225,6 +225,7 @@ pub(crate) async fn attach(
         gateway: gateway.to_owned(),
         instance: instance(gateway),
         take_over,
+        version: quoin_service::build::version(),
         ..v1::AttachRequest::default()
     };
     managers.agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner())).await
@@ -245,6 +246,7 @@ pub(crate) async fn gateway_reports(
         gateway: gateway.to_owned(),
         instance: instance(gateway),
         attachments,
+        version: quoin_service::build::version(),
         ..v1::GatewayHeartbeatRequest::default()
     };
     managers.agent(async |mut client| client.gateway_heartbeat(request.clone()).await).await.unwrap();
@@ -272,6 +274,7 @@ pub(crate) fn registration(
         data_address: format!("127.0.0.1:{disk}"),
         machine: format!("machine-{disk}"),
         capacity_bytes: 1 << 40,
+        version: quoin_service::build::version(),
         ..v1::RegisterNodeRequest::default()
     }
 }
@@ -313,8 +316,11 @@ impl FakeNode {
     /// Starts a node on this machine.
     pub(crate) async fn start_on(managers: &Managers, number: u8, start_count: u64, machine: &str) -> Self {
         let name = format!("node-{number}");
-        let unformatted =
-            v1::RegisterNodeRequest { name: name.clone(), ..v1::RegisterNodeRequest::default() };
+        let unformatted = v1::RegisterNodeRequest {
+            name: name.clone(),
+            version: quoin_service::build::version(),
+            ..v1::RegisterNodeRequest::default()
+        };
         // The managers may not be listening yet.
         let cluster_id = eventually("a manager", async || {
             register(managers, &unformatted).await.ok().map(|reply| reply.cluster_id)
@@ -356,7 +362,6 @@ pub(crate) fn heartbeat(node: u64, number: u8, start_count: u64) -> v1::NodeHear
         disk: vec![number; 16],
         start_count,
         capacity_bytes: 1 << 40,
-        knows_readers: true,
         ..v1::NodeHeartbeatRequest::default()
     }
 }

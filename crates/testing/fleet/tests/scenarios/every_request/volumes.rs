@@ -97,7 +97,7 @@ fn attach(t: &mut Trial, name: &str) -> u64 {
     let Request::Attach(request) = t.site.fleet.gateways[t.here as usize - 1].attach(name) else {
         unreachable!()
     };
-    t.ok(v1::AttachRequest { knows_publications: true, ..request });
+    t.ok(request);
     t.until(|site| named(&site.fleet, name).segments.iter().all(|it| site.fleet.state().has_majority(it)));
     named(&t.site.fleet, name).epoch.0
 }
