@@ -1,7 +1,7 @@
 //! Sessions with storage nodes: one connection for each, which is opened again whenever it breaks.
 
 use super::Shell;
-use quoin_gateway::core::{CONNECT_MAX, NodeKind};
+use quoin_gateway::core::CONNECT_MAX;
 use quoin_identity::HandshakeError;
 use quoin_replication::timing::RECONNECT;
 use quoin_transport::{Dialer, Greeted, Inbox, Outbox, ReadError, Stream, seldom};
@@ -96,20 +96,16 @@ fn hello(shell: &Shell, node: NodeId) -> io::Result<Hello> {
 
 /// Serves one session until it ends, and returns the reason.
 async fn session(shell: &Rc<Shell>, id: NodeId, greeted: Greeted, stop: &CancellationToken) -> ReadError {
-    let Greeted { stream, mut inbox, reply } = greeted;
-    let kind = NodeKind {
-        local: stream.is_local(),
-        knows_write_zeros: reply.knows_write_zeros,
-        knows_readers: reply.knows_readers,
-    };
+    let Greeted { stream, mut inbox } = greeted;
+    let local = stream.is_local();
     let outbox = Outbox::new(stream.clone()).with_senders(&shell.senders);
     let disconnect = CancellationToken::new();
     if let Some(link) = shell.nodes.borrow_mut().get_mut(&id) {
         link.outbox = Some(outbox.clone());
         link.disconnect = disconnect.clone();
     }
-    tracing::info!(node = %id, local = kind.local, "a session with a {} begins", role(id));
-    shell.event(|core, now| core.on_session_up(id, kind, now));
+    tracing::info!(node = %id, local, "a session with a {} begins", role(id));
+    shell.event(|core, now| core.on_session_up(id, local, now));
     let ended = async {
         tokio::select! {
             result = outbox.run() => result.err().unwrap_or_else(|| io::Error::other("ended")),

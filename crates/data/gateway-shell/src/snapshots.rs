@@ -16,18 +16,13 @@ pub(super) async fn find(shell: &Shell, name: SnapshotName<'_>) -> Result<Found,
     patiently(async || {
         // Storage nodes are greeted with the cluster's id, which comes with the first view.
         let cluster = shell.control.borrow().cluster();
-        let cluster = cluster.ok_or_else(|| OpenError::new(Unavailable, "no cluster manager has answered yet"))?;
+        let cluster =
+            cluster.ok_or_else(|| OpenError::new(Unavailable, "no cluster manager has answered yet"))?;
         let request = match name {
             SnapshotName::Words(volume, snapshot) => LocateRequest::by_names(volume, snapshot),
             SnapshotName::Ids(volume, snapshot) => LocateRequest::by_ids(cluster, volume, snapshot),
         };
-        Found::ask(&shell.managers, request).await.map_err(|status| match status.code() {
-            Code::Unimplemented => OpenError::new(
-                Denied,
-                "a cluster manager runs an older version, which cannot serve snapshots\nhint: upgrade all managers first",
-            ),
-            _ => open_error(&status),
-        })
+        Found::ask(&shell.managers, request).await.map_err(|status| open_error(&status))
     })
     .await
 }

@@ -1,7 +1,6 @@
 //! The session with one storage node, which is opened again whenever it breaks.
 
 use crate::Shared;
-use quoin_replication::reader::Session;
 use quoin_replication::timing::RECONNECT;
 use quoin_transport::{Dialer, Greeted, Outbox, ReadError};
 use quoin_types::NodeId;
@@ -88,12 +87,11 @@ impl Link {
     }
 
     async fn serve(&self, shared: &Shared, greeted: Greeted) -> Result<(), ReadError> {
-        let Greeted { stream, mut inbox, reply } = greeted;
-        let session = Session { local: stream.is_local(), knows_readers: reply.knows_readers };
+        let Greeted { stream, mut inbox } = greeted;
         let outbox = Outbox::new(stream.clone());
         let ended = CancellationToken::new();
         self.session.replace(Some((outbox.clone(), ended.clone())));
-        shared.event(|reader, now| reader.on_session_up(self.id, session, now));
+        shared.event(|reader, now| reader.on_session_up(self.id, stream.is_local(), now));
         let receive = async {
             loop {
                 match inbox.receive(&stream).await {

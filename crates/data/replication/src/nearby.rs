@@ -15,7 +15,7 @@ pub enum Distance {
     OtherZone,
 }
 
-/// What the cluster managers say about the storage nodes near this process. Older ones say nothing.
+/// What the cluster managers say about the storage nodes near this process.
 #[derive(Clone, Default, Debug)]
 pub struct Nearby {
     on_machine: BTreeSet<NodeId>,

@@ -54,16 +54,14 @@ async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadErro
     let own = shell.node.borrow().as_ref().map(|node| *node.identity());
     let own = own.ok_or_else(|| io::Error::other("this storage node is stopping"))?;
     let hello = Hello { cluster: own.cluster, speaker: Speaker::Peer(own.node), node: source.node };
-    let Greeted { stream, mut inbox, reply } =
-        shell.routes.open(&source.address, hello, PEER_CONNECT_MAX).await?;
+    let Greeted { stream, mut inbox } = shell.routes.open(&source.address, hello, PEER_CONNECT_MAX).await?;
     inbox.land_in(shell.routes.memory.landing().clone());
-    let knows_grants = reply.knows_readers;
     let outbox = Outbox::new(stream.clone());
     if let Some(peer) = shell.peers.borrow_mut().get_mut(&id) {
         peer.outbox = Some(outbox.clone());
     }
     shell.event(|node, now| {
-        node.grant_for_pull(id).iter().filter(|_| knows_grants).for_each(|grant| outbox.push(grant));
+        node.grant_for_pull(id).iter().for_each(|grant| outbox.push(grant));
         node.on_peer_connected(id, now)
     });
     let receive = async {

@@ -32,8 +32,8 @@ pub(super) struct Started {
 }
 
 /// Opens the disk, or formats an empty one, and registers with the cluster managers. Rule C2: nothing is served before
-/// they have accepted the start count, and nothing on the disk changes before they have allowed the start. So the count
-/// of a refused disk does not rise.
+/// they have accepted the start count, and nothing on the disk changes before they have allowed the start. So a
+/// refused disk keeps its count, and its format (rule E8).
 pub(super) async fn start(
     config: &Config,
     address: &str,
@@ -230,10 +230,6 @@ pub(super) async fn register(
             .agent(async |mut client| Ok(client.register_node(request.clone()).await?.into_inner()))
             .await
         {
-            // Its first request only asks, so older managers have not recorded the node without its pool.
-            Ok(reply) if !request.pool.is_empty() && !reply.knows_pools => {
-                return Err(RunError::Refused("it is too old for `pool`; upgrade all managers first".into()));
-            }
             Ok(reply) => return Ok(reply),
             Err(status) if is_unreachable(&status) => {
                 if !has_warned {

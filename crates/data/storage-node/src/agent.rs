@@ -13,6 +13,7 @@ use std::time::Duration;
 
 /// The request for permission to format an empty disk. `process` describes everything but the disk.
 pub fn ask_to_format(process: &RegisterNodeRequest) -> RegisterNodeRequest {
+    // Managers of version 0.5.0 would take a node without these bits for an old one.
     RegisterNodeRequest {
         knows_readers: true,
         knows_encryption: true,
@@ -21,7 +22,8 @@ pub fn ask_to_format(process: &RegisterNodeRequest) -> RegisterNodeRequest {
     }
 }
 
-/// The request for permission to start a disk. Nothing on the disk may change before it is granted (rule C2).
+/// The request for permission to start a disk. Nothing on the disk may change before it is granted, not even its
+/// format (rules C2, E8).
 pub fn ask_to_start(process: &RegisterNodeRequest, disk: &Unopened, boot: BootId) -> RegisterNodeRequest {
     RegisterNodeRequest {
         asks: true,
@@ -115,7 +117,6 @@ impl Agent {
             unchecked,
             more_unchecked,
             scrub_interval_ms: node.scrub_interval().map(|time| time.as_millis() as u64),
-            knows_losses: true,
             disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
             reads_fail_ms: node.reads_fail_for().map(|time| time.as_millis() as u64),
             copy_sizes: node.copy_sizes(now),
@@ -133,6 +134,8 @@ impl Agent {
             disk_is_slow: self.disk_is_slow(node),
             inspected: node.contents_of(&self.last_reply.inspect),
             without_lease: node.without_lease(&self.last_reply.silent, now),
+            // Managers of version 0.5.0 would take a node without these bits for an old one.
+            knows_losses: true,
             knows_readers: true,
             knows_encryption: true,
             knows_snapshot_reserve: true,

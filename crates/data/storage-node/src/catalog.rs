@@ -5,8 +5,8 @@
 use quoin_api::v1::{Catalog, ReplicaAssignments, UnlistedVolume, Volume};
 use std::collections::BTreeSet;
 
-/// Brings a catalog up to date with the managers' whole list, and returns whether it has changed. Older managers send
-/// nothing for it, and one that lags must not set it back.
+/// Brings a catalog up to date with the managers' whole list, and returns whether it has changed. A manager that lags
+/// must not set it back.
 ///
 /// A volume stays in it while it is `on_disk` and not deleted. Recovered or rebuilt managers may not know it, and the next
 /// rebuild needs its size, source and key (rules D3 and K4).

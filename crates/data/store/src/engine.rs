@@ -38,7 +38,7 @@ use std::sync::Arc;
 pub struct Engine {
     pub(crate) dir: Arc<dyn Dir>,
     pub(crate) identity: Identity,
-    /// E8: the format that the superblock durably names. Invariants: below format 3, no record borrows.
+    /// E8: the format that the superblock durably names. It is never below [`DiskFormat::BASE`].
     pub(crate) format: DiskFormat,
     /// The format that the next apply job gives the disk, if that is a newer one.
     pub(crate) wanted_format: DiskFormat,
@@ -227,14 +227,6 @@ impl Engine {
         self.journal.check_invariants(applied.position);
         self.durability.check_invariants(self.journal.written());
         self.unapplied.check_invariants(self.durable(), self.journal_end(), self.journal.appended());
-        assert!(
-            self.format >= DiskFormat::V3 || !self.unapplied.has_borrowing(),
-            "E8: a record borrows blocks on a disk that older versions would open"
-        );
-        assert!(
-            self.format >= DiskFormat::V3 || self.write_back.entries.count() == 0,
-            "E8: map entries are deferred on a disk that older versions would open"
-        );
         self.checkpoints.check_invariants(applied);
         self.placements.check_invariants(self.space.slots());
         self.replicas.check_invariants(checkpoint, applied.lsn == self.journal.appended());

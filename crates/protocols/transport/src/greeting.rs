@@ -4,7 +4,7 @@ use crate::{Inbox, Outbox, ReadError, Stream};
 use quoin_identity::{Origin, Security};
 use quoin_types::NodeId;
 use quoin_types::identity::Role;
-use quoin_wire::{Hello, HelloReply, Message, Speaker};
+use quoin_wire::{Hello, Message, Speaker};
 use std::io;
 use std::rc::Rc;
 
@@ -15,8 +15,6 @@ pub struct Greeted {
     pub stream: Rc<Stream>,
     /// It may already hold the node's next messages.
     pub inbox: Inbox,
-    /// The node's answer to the hello.
-    pub reply: HelloReply,
 }
 
 /// Sends `hello`, and waits for the answer of the node that it names.
@@ -31,7 +29,7 @@ pub async fn greet(stream: Stream, hello: Hello) -> Result<Greeted, ReadError> {
     outbox.drain().await?;
     let answer = inbox.receive(&stream).await?;
     match answer {
-        Message::HelloReply(reply) if reply.node == hello.node => Ok(Greeted { stream, inbox, reply }),
+        Message::HelloReply(reply) if reply.node == hello.node => Ok(Greeted { stream, inbox }),
         _ => {
             Err(io::Error::new(io::ErrorKind::InvalidData, "the peer is not the expected storage node")
                 .into())

@@ -42,7 +42,7 @@ pub enum FrameError {
     #[error("an unknown kind of message: {0}")]
     Kind(u8),
     /// Meta ends before the message does, or a list is longer than the rest of it.
-    #[error("a message that ends early")]
+    #[error("a message that ends early; if the peer runs a version before 0.5.0, upgrade it")]
     Short,
     /// The data is lent, but this connection shares no memory.
     #[error("a frame whose data is in memory that is not shared")]
@@ -303,8 +303,9 @@ fn put_hello_reply(reply: &HelloReply, out: &mut BytesMut) -> u8 {
     out.put_slice(reply.disk.as_bytes());
     out.put_u64_le(reply.session.0);
     out.put_slice(reply.boot.as_bytes());
-    out.flag(reply.knows_write_zeros);
-    out.flag(reply.knows_readers);
+    // Without these, version 0.5.0 would send no writes of zeros, grants or reads of snapshots.
+    out.flag(true);
+    out.flag(true);
     kind::HELLO_REPLY
 }
 
@@ -331,11 +332,9 @@ fn put_open_reply(reply: &OpenReply, out: &mut BytesMut) -> u8 {
         out.put_u64_le(report.lease_remainder.as_nanos() as u64);
         out.flag(report.mixed);
         out.flag(report.shaken);
-        if let Some(bound) = report.version_bound {
-            out.put_u64_le(bound.0);
-            if let Some(sources) = &report.damaged_sources {
-                out.damaged_sources(sources);
-            }
+        out.put_u64_le(report.version_bound.0);
+        if let Some(sources) = &report.damaged_sources {
+            out.damaged_sources(sources);
         }
     });
     kind::OPEN_REPLY
@@ -542,9 +541,8 @@ fn put_fetch(fetch: &Fetch, out: &mut BytesMut) -> u8 {
     put_pull_header(&fetch.header, out);
     out.put_u32_le(fetch.extent.0);
     out.view(fetch.view);
-    if fetch.knows_loss {
-        out.flag(true);
-    }
+    // Without this, version 0.5.0 would refuse an extent that has lost blocks.
+    out.flag(true);
     kind::FETCH
 }
 
@@ -603,8 +601,6 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             disk: DiskId(f.id16()?),
             session: SessionId(f.u64()?),
             boot: BootId(f.id16()?),
-            knows_write_zeros: !f.is_empty() && f.flag()?,
-            knows_readers: !f.is_empty() && f.flag()?,
         }),
         kind::OPEN => Message::Open(get_open(f)?),
         kind::OPEN_REPLY => Message::OpenReply(OpenReply {
@@ -617,7 +613,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
                     lease_remainder: Duration::from_nanos(f.u64()?),
                     mixed: f.flag()?,
                     shaken: f.flag()?,
-                    version_bound: if f.is_empty() { None } else { Some(f.seq()?) },
+                    version_bound: f.seq()?,
                     damaged_sources: f.damaged_sources()?,
                 })
             })?,
@@ -651,7 +647,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             extent: ExtentIndex(f.u32()?),
             version: f.known_version()?,
             source: f.source()?,
-            snapshot: get_trailing_view(f)?,
+            snapshot: f.view()?,
         }),
         kind::DAMAGED => Message::Damaged(Damaged {
             replica: f.replica()?,
@@ -659,7 +655,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             extent: ExtentIndex(f.u32()?),
             version: f.known_version()?,
             tried: f.list(8, Fields::replica)?,
-            snapshot: get_trailing_view(f)?,
+            snapshot: f.view()?,
         }),
         kind::LIST_SNAPSHOTS => Message::ListSnapshots(get_pull_header(f)?),
         kind::SNAPSHOT_LIST => Message::SnapshotList(SnapshotList {
@@ -671,12 +667,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             replica: f.replica()?,
             result: f.result(|f| Ok((f.seq()?, f.list(4, |f| f.u32().map(ExtentIndex))?)))?,
         }),
-        kind::FETCH => Message::Fetch(Fetch {
-            header: get_pull_header(f)?,
-            extent: ExtentIndex(f.u32()?),
-            view: f.view()?,
-            knows_loss: !f.is_empty() && f.flag()?,
-        }),
+        kind::FETCH => Message::Fetch(get_fetch(f)?),
         kind::FETCH_REPLY => Message::FetchReply(get_fetch_reply(f, data)?),
         kind::BLOCK_STATUS => Message::BlockStatus(get_block_status(f)?),
         kind::BLOCK_STATUS_REPLY => Message::BlockStatusReply(BlockStatusReply {
@@ -832,8 +823,7 @@ fn get_block_status(f: &mut Fields) -> Result<BlockStatus, FrameError> {
         offset: f.u64()?,
         length: f.u64()?,
         since: f.view()?,
-        // Older gateways do not send this field.
-        for_write: !f.is_empty() && f.flag()?,
+        for_write: f.flag()?,
     };
     check_blocks(status.offset, status.length)?;
     if status.length == 0 {
@@ -882,17 +872,12 @@ fn get_resync(f: &mut Fields) -> Result<Resync, FrameError> {
 
 /// Storage nodes are upgraded before gateways, so a fault that only a later version knows must not end the session.
 fn get_disk_fault(f: &mut Fields) -> Result<Option<DiskFault>, FrameError> {
-    Ok(match if f.is_empty() { 0 } else { f.u8()? } {
+    Ok(match f.u8()? {
         1 => Some(DiskFault::ReadsHang),
         2 => Some(DiskFault::WritesHang),
         3 => Some(DiskFault::ReadsFail),
         _ => None,
     })
-}
-
-/// A view at the end of a message, which older versions do not send.
-fn get_trailing_view(f: &mut Fields) -> Result<Option<SnapshotId>, FrameError> {
-    if f.is_empty() { Ok(None) } else { f.view() }
 }
 
 fn get_resync_report(f: &mut Fields) -> Result<ResyncReport, FrameError> {
@@ -929,6 +914,12 @@ fn get_list(f: &mut Fields) -> Result<List, FrameError> {
         max: f.u32()?,
         view: f.view()?,
     })
+}
+
+fn get_fetch(f: &mut Fields) -> Result<Fetch, FrameError> {
+    let fetch = Fetch { header: get_pull_header(f)?, extent: ExtentIndex(f.u32()?), view: f.view()? };
+    // A peer that lacks this flag would not understand lost blocks in the answer.
+    if f.flag()? { Ok(fetch) } else { Err(FrameError::Value("flag")) }
 }
 
 fn get_fetch_reply(f: &mut Fields, data: Bytes) -> Result<FetchReply, FrameError> {

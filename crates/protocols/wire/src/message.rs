@@ -63,8 +63,7 @@ pub enum Message {
     Compare(Compare),
     CompareReply(CompareReply),
     Distrust(Distrust),
-    /// A manager's signed permission for what follows, which this crate does not look into (rule G1). Only for nodes
-    /// that [know readers](HelloReply::knows_readers).
+    /// A manager's signed permission for what follows, which this crate does not look into (rule G1).
     Grant(Bytes),
 }
 
@@ -107,7 +106,7 @@ pub enum Speaker {
     Gateway(InstanceId),
     /// Another storage node, pulling extents.
     Peer(NodeId),
-    /// A program that only reads snapshots (rule N7). Older storage nodes end the connection.
+    /// A program that only reads snapshots (rule N7).
     Reader,
 }
 
@@ -133,10 +132,6 @@ pub struct HelloReply {
     pub session: SessionId,
     /// The boot of the kernel that the node runs on.
     pub boot: BootId,
-    /// Whether the node understands [`Message::WriteZeros`]. Older nodes do not send this field.
-    pub knows_write_zeros: bool,
-    /// The same for [`Message::ReadSnapshot`], [`Message::Changes`] and [`Message::Grant`].
-    pub knows_readers: bool,
 }
 
 /// A point in a segment's history: a seq within an epoch.
@@ -207,10 +202,9 @@ pub struct ReplicaReport {
     pub mixed: bool,
     /// Whether it may have lost accepted writes to a loss of power (rule A2).
     pub shaken: bool,
-    /// A version that none of its extents exceeds (rule A6). `None` from an older node, which cannot skip seqs
-    /// and does not know [`Compare`].
-    pub version_bound: Option<Version>,
-    /// Who could not supply its resync (rule L2). It is only sent after a bound.
+    /// A version that none of its extents exceeds (rule A6).
+    pub version_bound: Version,
+    /// Who could not supply its resync (rule L2).
     pub damaged_sources: Option<DamagedSources>,
 }
 
@@ -408,7 +402,7 @@ pub struct Position {
     pub accepted: Seq,
     /// All writes up to here survive a loss of power.
     pub durable: Seq,
-    /// How long the oldest write took on the node that this makes durable, or else accepted. Older nodes do not say.
+    /// How long the oldest write took on the node that this makes durable, or else accepted.
     pub times: Option<NodeTimes>,
 }
 
@@ -464,7 +458,7 @@ pub struct ReadReply {
     pub replica: ReplicaId,
     /// The outcome.
     pub result: ReadResult,
-    /// How long it took on the node. Older nodes do not say, and no node does for snapshots.
+    /// How long it took on the node. Reads of snapshots are not measured.
     pub times: Option<NodeTimes>,
 }
 
@@ -507,8 +501,7 @@ pub struct BlockStatus {
     /// Asks what has changed since this snapshot. `None`: asks what is allocated.
     pub since: Option<SnapshotId>,
     /// Asks instead which extents already have their place, where a write takes no more space (rule W5). They are
-    /// reported as [`BlockState::InPlace`]; a write to any other may take space. Older storage nodes ignore this field,
-    /// and never answer `InPlace`.
+    /// reported as [`BlockState::InPlace`]; a write to any other may take space.
     ///
     /// [`BlockState::InPlace`]: quoin_types::block::BlockState::InPlace
     pub for_write: bool,
@@ -544,7 +537,7 @@ pub struct HeartbeatReply {
     pub stamp: u64,
     /// The replicas that granted the lease, with the epoch.
     pub granted: Vec<(ReplicaId, Epoch)>,
-    /// What is wrong with the node's disk, if anything. Older nodes never say.
+    /// What is wrong with the node's disk, if anything.
     pub disk_fault: Option<DiskFault>,
 }
 
@@ -663,7 +656,7 @@ pub struct Damaged {
     pub version: Option<Version>,
     /// Replicas that were already asked and have no good copy either.
     pub tried: Vec<ReplicaId>,
-    /// The snapshot that keeps the extent; `None`: the present state. Older gateways ignore this field.
+    /// The snapshot that keeps the extent; `None`: the present state.
     pub snapshot: Option<SnapshotId>,
 }
 
@@ -752,8 +745,6 @@ pub struct Fetch {
     pub extent: ExtentIndex,
     /// The snapshot to read from; `None`: the present state.
     pub view: Option<SnapshotId>,
-    /// Whether the sender understands an extent with lost blocks. Otherwise any damage is a refusal.
-    pub knows_loss: bool,
 }
 
 /// Answer to [`Fetch`].

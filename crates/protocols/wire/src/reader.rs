@@ -1,7 +1,4 @@
 //! The messages that read snapshots (rule N7) and ask what has changed, and their meta.
-//!
-//! They are kinds of their own. An older storage node ignores fields that it does not know, so it would answer an
-//! extended [`Read`](crate::Read) with live data.
 
 use crate::fields::{Fields, PutFields};
 use crate::frame::{FrameError, check_blocks, get_block_runs, put_block_runs};

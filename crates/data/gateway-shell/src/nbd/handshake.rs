@@ -134,7 +134,7 @@ async fn take_offer(
     Ok((info, Some(Exported::Freezer(volume)), pass))
 }
 
-/// This needs no manager and takes no turn. Older gateways, which serve no shared volumes, do not know the export either.
+/// This needs no manager and takes no turn.
 async fn confirm_shared(
     gate: &Gate<'_>,
     export: &str,

@@ -15,22 +15,12 @@ pub const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A node that has been silent for this long is disconnected. It would have to answer requests for leases.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// Properties of a storage node that matter to its session.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct NodeKind {
-    /// Whether the connection shows that it is on this machine.
-    pub local: bool,
-    /// Whether its version understands [`Message::WriteZeros`].
-    pub knows_write_zeros: bool,
-    /// The same for [`Message::ReadSnapshot`] and [`Message::Changes`].
-    pub knows_readers: bool,
-}
-
 #[derive(Debug, Default)]
 struct Link {
     address: String,
     up: bool,
-    kind: NodeKind,
+    /// Whether the connection shows that the node is on this machine.
+    local: bool,
     /// What the node last said about its disk. This outlasts the session, which the fault itself may have ended.
     disk_fault: Option<DiskFault>,
     /// W5: the credit of the current session, and how much of it was spent.
@@ -116,12 +106,12 @@ impl LinkTable {
         nodes
     }
 
-    pub(super) fn session_up(&mut self, node: NodeId, kind: NodeKind, now: Moment) {
+    pub(super) fn session_up(&mut self, node: NodeId, local: bool, now: Moment) {
         let link = self.links.entry(node).or_default();
         *link = Link {
             address: std::mem::take(&mut link.address),
             up: true,
-            kind,
+            local,
             disk_fault: link.disk_fault,
             last_message_at: now,
             ..Link::default()
@@ -133,7 +123,7 @@ impl LinkTable {
     }
 
     pub(super) fn distance(&self, node: NodeId) -> Distance {
-        self.nearby.distance(node, self.links.get(&node).is_some_and(|link| link.kind.local))
+        self.nearby.distance(node, self.links.get(&node).is_some_and(|link| link.local))
     }
 
     /// Returns the nodes with a session whose distance may have changed.
@@ -198,7 +188,6 @@ impl LinkTable {
             return;
         };
         if let Message::Open(open) = &message
-            && link.kind.knows_readers
             && link.opened.insert(open.segment.volume)
             && let Some((_, signed)) = self.grants.get(&open.segment.volume)
         {
@@ -207,10 +196,10 @@ impl LinkTable {
         if let Message::Read(Read { length, .. }) | Message::ReadSnapshot(ReadSnapshot { length, .. }) =
             &message
         {
-            self.read_bytes[self.nearby.distance(node, link.kind.local) as usize] += u64::from(*length);
+            self.read_bytes[self.nearby.distance(node, link.local) as usize] += u64::from(*length);
         }
         let without_data = match &message {
-            Message::Write(write) if link.kind.knows_write_zeros => write.without_zeros(),
+            Message::Write(write) => write.without_zeros(),
             _ => None,
         };
         self.queued.push(Output::Send(node, without_data.map_or(message, Message::WriteZeros)));
@@ -296,10 +285,6 @@ impl Links for LinkTable {
         self.to_sync.push((node, replica));
     }
 
-    fn knows_changes(&self, node: NodeId) -> bool {
-        self.links.get(&node).is_some_and(|link| link.kind.knows_readers)
-    }
-
     fn cut(&mut self, node: NodeId, reason: &'static str) {
         if let Some(link) = self.links.get_mut(&node).filter(|link| link.up && link.cut.is_none()) {
             link.cut = Some(reason);
@@ -324,7 +309,7 @@ mod tests {
         let is_cut_despite = |message: Message| {
             let mut links = LinkTable::default();
             let start = Moment::from_nanos(0);
-            links.session_up(NODE, NodeKind::default(), start);
+            links.session_up(NODE, false, start);
             links.note_message(NODE, &message, start + SILENCE_MAX);
             links.check_silence(NODE, start + 2 * SILENCE_MAX);
             links.links[&NODE].cut.is_some()
@@ -357,7 +342,7 @@ mod tests {
     #[test]
     fn a_node_is_full_when_nothing_is_on_its_way_to_it() {
         let mut links = LinkTable::default();
-        links.session_up(NODE, NodeKind::default(), Moment::ZERO);
+        links.session_up(NODE, false, Moment::ZERO);
         assert_eq!(links.credit(NODE, 1), Credit::Later, "it has not reported anything yet");
         assert!(report(&mut links, 3, 0, true));
         assert_eq!(links.credit(NODE, 3), Credit::Enough);

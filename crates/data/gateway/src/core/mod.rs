@@ -29,7 +29,7 @@ mod volume;
 pub use buffers::Buffers;
 pub use freezes::{FreezeReport, FreezeView, Freezer};
 pub use limits::HeldBack;
-pub use links::{CONNECT_MAX, NodeKind};
+pub use links::CONNECT_MAX;
 pub use memory::Budget;
 pub use pauses::{GroupOrder, Pause};
 pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRef};
@@ -51,7 +51,7 @@ use quoin_api::v1::Measured;
 use quoin_cipher::Cipher;
 use quoin_nbd::freeze::Order;
 use quoin_replication::Timing;
-use quoin_replication::reader::{Reader, Session};
+use quoin_replication::reader::Reader;
 use quoin_replication::writer::{Failure, Segment};
 use quoin_types::collections::HashMap;
 use quoin_types::{Epoch, InstanceId, IoLimits, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, WrappedKey};
@@ -320,15 +320,11 @@ impl Core {
         }
     }
 
-    /// A session with a storage node is ready.
-    pub fn on_session_up(&mut self, node: NodeId, kind: NodeKind, now: Moment) {
+    /// A session with a storage node is ready. `local`: the connection shows that the node is on this machine.
+    pub fn on_session_up(&mut self, node: NodeId, local: bool, now: Moment) {
         self.busy = true;
-        self.links.session_up(node, kind, now);
-        self.reader.on_session_up(
-            node,
-            Session { local: kind.local, knows_readers: kind.knows_readers },
-            now,
-        );
+        self.links.session_up(node, local, now);
+        self.reader.on_session_up(node, local, now);
         self.collect_reader(now);
         for id in self.volume_ids() {
             if let Some(volume) = self.volumes.get_mut(&id) {

@@ -181,8 +181,8 @@ impl Locator {
     }
 
     fn try_advance<L: Link>(&mut self, event: Event, cx: &mut Context<'_, L>) -> Result<Step, Obstacle> {
-        let (cluster, naming) = (cx.control.cluster().zip(cx.control.naming()))
-            .ok_or("no cluster manager has answered yet, or one is too old for iSCSI")?;
+        let (cluster, naming) =
+            (cx.control.cluster().zip(cx.control.naming())).ok_or("no cluster manager has answered yet")?;
         let volume =
             self.volume(cx.control).ok_or_else(|| Denial::ForeignName(naming.target_prefix.clone()))?;
         match event {

@@ -155,8 +155,6 @@ pub fn greet(hello: &Hello) -> Option<HelloReply> {
         disk: DiskId([0; 16]),
         session: SessionId(0),
         boot: BootId([0; 16]),
-        knows_write_zeros: false,
-        knows_readers: true,
     })
 }
 

@@ -111,15 +111,6 @@ pub enum Output<T> {
     Done(T, Result<Answer, Failure>),
 }
 
-/// The properties of a session with a storage node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Session {
-    /// Whether the connection shows that the node is on this machine.
-    pub local: bool,
-    /// What its greeting has said. If not, it is sent nothing.
-    pub knows_readers: bool,
-}
-
 /// What is known about a snapshot's location.
 enum Whereabouts {
     Unknown,
@@ -308,10 +299,10 @@ impl<T> Reader<T> {
         self.fetcher.set_nearby(nearby);
     }
 
-    /// A session with a storage node is ready.
-    pub fn on_session_up(&mut self, node: NodeId, session: Session, now: Moment) {
+    /// A session with a storage node is ready. `local`: the connection shows that the node is on this machine.
+    pub fn on_session_up(&mut self, node: NodeId, local: bool, now: Moment) {
         self.shown.retain(|(_, other)| *other != node);
-        self.fetcher.set_link(node, session.knows_readers.then(|| Link::new(node, session.local, now)), now);
+        self.fetcher.set_link(node, Some(Link::new(node, local, now)), now);
         self.take_events(now);
     }
 

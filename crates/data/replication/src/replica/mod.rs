@@ -24,7 +24,7 @@ pub use resync::{PullError, PulledExtent, Puller, Stage};
 use crate::history::{contains, end_point, point_of, truncated};
 use crate::timing::Timing;
 use damaged_sources::Failures;
-use quoin_types::{Epoch, InstanceId, Moment, ReplicaId, Seq, SessionId};
+use quoin_types::{Epoch, InstanceId, Moment, ReplicaId, Seq, SessionId, Version};
 use quoin_wire::{
     EpochStart, LeaseHolder, Open, Point, PullHeader, Refusal, ReplicaReport, Resync, ResyncMode, StartEpoch,
 };
@@ -192,8 +192,8 @@ impl Replica {
     }
 
     /// What it has, as the answer to [`Open`]. A mixed replica reports its common point (rule A3). Only the
-    /// disk engine knows the versions, so the caller adds their bound.
-    pub fn report(&self, now: Moment) -> ReplicaReport {
+    /// disk engine knows the versions, so the caller supplies their bound (rule A6).
+    pub fn report(&self, version_bound: Version, now: Moment) -> ReplicaReport {
         let (history, last) = match self.meta.mixed {
             Some(common) => (truncated(&self.meta.history, common), common.seq),
             None => (self.meta.history.clone(), self.appended),
@@ -204,7 +204,7 @@ impl Replica {
             lease_remainder: self.leases.remainder(now, self.meta.promise.instance),
             mixed: self.meta.mixed.is_some(),
             shaken: self.meta.shaken,
-            version_bound: None,
+            version_bound,
             damaged_sources: self.damaged_sources.report(now),
         }
     }

@@ -67,7 +67,6 @@ impl Repairer {
             },
             extent: self.order.extent,
             view: self.order.snapshot,
-            knows_loss: true,
         })
     }
 

@@ -250,7 +250,7 @@ impl Puller {
         }
         let extent = self.again.pop().or_else(|| self.next_wanted())?;
         self.in_flight.insert(extent, ());
-        Some(Message::Fetch(Fetch { header, extent, view, knows_loss: true }))
+        Some(Message::Fetch(Fetch { header, extent, view }))
     }
 
     /// Takes the list of the peer's snapshots. `own` are the replica's, which gets only those for which `is_wanted`

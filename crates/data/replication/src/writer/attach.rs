@@ -29,11 +29,6 @@ impl Base {
     fn skips(&self) -> u64 {
         self.position.0 - self.expect.seq.0
     }
-
-    /// Whether a replica that is in the expected state would be at `position` after `StartEpoch`.
-    pub(super) fn suits(&self, report: &ReplicaReport) -> bool {
-        self.skips() == 0 || report.version_bound.is_some()
-    }
 }
 
 /// Whether a voter has promised the epoch, and can be brought into the authority's state. That also replaces its damage.
@@ -186,7 +181,7 @@ impl Segment {
         let end = end_point(&report.history, report.last);
         let epoch_max = if self.base.is_some() { self.config.epoch } else { self.config.epoch.previous() };
         let first_max = report.history.last().map_or(1, |start| start.first.0);
-        let highest = report.last.max(report.version_bound.unwrap_or_default());
+        let highest = report.last.max(report.version_bound);
         let possible = end.epoch <= epoch_max && highest < SEQ_MAX && first_max <= report.last.0 + 1;
         (!possible).then(|| format!("it reports an impossible write: {highest} of epoch {}", end.epoch))
     }
@@ -311,10 +306,9 @@ impl Segment {
         }
         let expect = end_point(&report.history, report.last);
         let history = started(&report.history, expect.seq, self.config.epoch);
-        // A6: an older node would not skip any seq, and so the others cannot either.
-        let mut bounds = self.voters.iter().filter(|voter| is_equal(voter)).map(|voter| voter.version_bound);
-        let position =
-            bounds.try_fold(expect.seq, |high, bound| Some(high.max(bound?))).unwrap_or(expect.seq);
+        // A6: the epoch's seqs begin above every version that these voters may have.
+        let bounds = self.voters.iter().filter(|voter| is_equal(voter)).map(|voter| voter.version_bound);
+        let position = bounds.fold(expect.seq, Seq::max);
         let base = Base { history, expect, mixed: report.mixed, position };
         if base.mixed && base.skips() > 0 {
             quoin_types::mark!("attach.mixed_authority_has_later_versions");

@@ -111,7 +111,7 @@ impl Segment {
             if end.seq.next() >= self.log.floor() && self.may_resend(index, end.seq, now) {
                 return self.resend(index, end.seq, shaken, now, links);
             }
-        } else if end == base.expect && self.log.floor() == base.position.next() && base.suits(report) {
+        } else if end == base.expect && self.log.floor() == base.position.next() {
             // Equal ends are equal states only if neither is mixed, or if this attach has made them equal.
             let in_state = self.voters[index].in_base_state || (!mixed && !base.mixed);
             if in_state {
@@ -122,7 +122,7 @@ impl Segment {
     }
 
     /// Whether a voter may get the writes after its position again. If it could not take them, and no other has them to
-    /// pull from, it is asked again after a pause: its disk may have room or a new format by then.
+    /// pull from, it is asked again after a pause: its disk may have room by then.
     fn may_resend(&self, index: usize, position: Seq, now: Moment) -> bool {
         let voter = &self.voters[index];
         if voter.catch_up != CatchUp::Round {
@@ -155,13 +155,6 @@ impl Segment {
         self.went_live(index, now, links);
     }
 
-    /// A voter could not take a write because the map entry of its extent is damaged, and its disk cannot record a loss
-    /// yet. The voter lags, and a resync replaces the entry. It begins with a round, because the live stream would
-    /// bring the same write, and at once, because sending the write again would meet the same damage.
-    pub(super) fn pull_because_of_damage(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
-        self.leave_stream(index, now, links);
-    }
-
     /// W5: takes a voter out of the stream because it has no room for the next write.
     pub(super) fn leave_stream_for_room(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
         quoin_types::mark!("stream.left_for_room");
@@ -170,7 +163,7 @@ impl Segment {
     }
 
     /// Takes a lagging voter out of the stream, and begins a round at once.
-    fn leave_stream(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
+    pub(super) fn leave_stream(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
         let voter = &mut self.voters[index];
         voter.lost_session();
         voter.catch_up = CatchUp::Round;

@@ -308,7 +308,7 @@ impl Segment {
 }
 
 fn may_compare(voter: &Voter) -> bool {
-    voter.has_room() && voter.disk_fault.is_none() && voter.knows_comparisons()
+    voter.has_room() && voter.disk_fault.is_none()
 }
 
 #[cfg(test)]

@@ -161,10 +161,6 @@ pub trait Links {
     /// Asks a node to sync a replica's writes without waiting for more, because a client waits for it, or soon will.
     /// This is only a hint, sent once for everything that is sent with it.
     fn sync(&mut self, _node: NodeId, _replica: ReplicaId) {}
-    /// Whether the node understands [`Message::Changes`].
-    fn knows_changes(&self, _node: NodeId) -> bool {
-        true
-    }
     /// Ends the session with a node that does not answer.
     fn cut(&mut self, node: NodeId, reason: &'static str);
     /// For measurements: the completions of this event follow from this answer.
@@ -574,7 +570,9 @@ impl Segment {
             // It refuses something that was sent before the voter was asked again.
             _ if !self.voters[index].is_open() => {}
             Refusal::StaleSession => {}
-            Refusal::Disk => self.pull_because_of_damage(index, now, links),
+            // A node of version 0.5.0 whose disk is not raised yet refuses a partial write onto a damaged map entry. Sending
+            // it again would meet the same damage, which a round replaces.
+            Refusal::Disk => self.leave_stream(index, now, links),
             Refusal::NoSpace if self.can_do_without(index) => self.leave_stream_for_room(index, now, links),
             Refusal::NoSpace if self.voters[index].waits_for(refused.seq) => {
                 // No majority can take the write without this voter. Reads continue, and the write is sent again.

@@ -426,7 +426,6 @@ impl Segment {
                 && voter.role().votes()
                 && voter.sent() >= needed
                 && read.attempts.iter().all(|attempt| attempt.voter != voter.config.replica)
-                && (!read.read.asks_for_changes() || links.knows_changes(voter.config.node))
         };
         let candidates = self.voters.iter().filter(may_serve);
         let Some(usual) = self.usual_voter(&candidates, now) else { return false };

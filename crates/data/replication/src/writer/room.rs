@@ -165,8 +165,6 @@ impl Segment {
         match &reply.result {
             Ok(runs) => self.in_place.learn(question.extents, runs),
             Err(Refusal::HigherEpoch(epoch)) if *epoch > self.config.epoch => self.fence(),
-            // An earlier version refuses questions beyond the segment's end. It cannot tell what is in place anyway.
-            Err(Refusal::WrongState) => self.in_place.answered = question.extents,
             // Another voter is asked with the next tick.
             Err(_) => self.in_place.passed_over = Some(question.replica),
         }

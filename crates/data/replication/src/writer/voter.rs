@@ -109,7 +109,7 @@ pub(crate) struct Voter {
     /// Whether it is in the state that the epoch starts from: found there or brought there (attach, step 4).
     pub(crate) in_base_state: bool,
     /// A6: as in its last report.
-    pub(crate) version_bound: Option<Version>,
+    pub(crate) version_bound: Version,
     /// As the authority of this attach, it could not deliver what the others lack because of its disk. So another
     /// one is chosen, if the others are enough (rule L2).
     pub(crate) unfit: bool,
@@ -147,7 +147,7 @@ impl Voter {
             shaken_until: None,
             requested_at: Moment::ZERO,
             in_base_state: false,
-            version_bound: None,
+            version_bound: Version::ZERO,
             unfit: false,
             shares_through: Seq::ZERO,
             catch_up: CatchUp::ResendOrJoin,
@@ -186,11 +186,6 @@ impl Voter {
 
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self.stage, Stage::Failed(_))
-    }
-
-    /// Whether its node understands [`quoin_wire::Compare`], which came with the bounds of versions.
-    pub(crate) fn knows_comparisons(&self) -> bool {
-        self.version_bound.is_some()
     }
 
     /// Whether it has answered `Open` in the present session.

@@ -4,7 +4,7 @@ use super::stopwatch::Stopwatch;
 use super::{Fatal, Node, Output};
 use quoin_store::Lsn;
 use quoin_types::{Epoch, Moment, ReplicaId, Seq, SessionId};
-use quoin_wire::{Message, OpenReply, ReplicaReport, ResyncReport, ResyncState, StartEpochReply};
+use quoin_wire::{Message, OpenReply, Refusal, ResyncReport, ResyncState, StartEpochReply};
 use std::collections::VecDeque;
 
 /// What happens when a record is durable.
@@ -116,9 +116,8 @@ impl Node {
         }
         replica.made_durable(replica.position());
         replica.forget_old_failures(now);
-        let report =
-            ReplicaReport { version_bound: self.engine.version_bound(id).ok(), ..replica.report(now) };
-        let reply = OpenReply { replica: id, epoch, result: Ok(report) };
+        let bound = self.engine.version_bound(id).map_err(|_| Refusal::UnknownReplica);
+        let reply = OpenReply { replica: id, epoch, result: bound.map(|bound| replica.report(bound, now)) };
         self.send(session, Message::OpenReply(reply));
     }
 }

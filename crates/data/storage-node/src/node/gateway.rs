@@ -137,11 +137,10 @@ impl Node {
         }
         let Write { checksums, data, .. } = write;
         let may_take = self.admit_live(session, id, epoch, seq);
-        let appended =
-            self.append(session, (id, epoch, seq), (offset, length), may_take, |engine| match place {
-                Some(place) => engine.write_placed(id, seq, offset, &checksums, data, place),
-                None => engine.write(id, seq, offset, &checksums, data),
-            })?;
+        let appended = self.append(session, (id, epoch, seq), may_take, |engine| match place {
+            Some(place) => engine.write_placed(id, seq, offset, &checksums, data, place),
+            None => engine.write(id, seq, offset, &checksums, data),
+        })?;
         if appended {
             self.counters.writes += 1;
             self.counters.write_bytes += length;
@@ -162,7 +161,7 @@ impl Node {
         let may_take = self.admit_live(session, id, epoch, seq);
         // Zeroing a range may need new entries in the map, and these may need blocks.
         let zero = |engine: &mut Engine| engine.with_blocks(|engine| apply(engine, id, seq, offset, length));
-        if self.append(session, (id, epoch, seq), (offset, length), may_take, zero)? {
+        if self.append(session, (id, epoch, seq), may_take, zero)? {
             self.took(id, seq, offset, length)?;
         }
         Ok(())
@@ -174,21 +173,13 @@ impl Node {
         &mut self,
         session: SessionId,
         (id, epoch, seq): (ReplicaId, Epoch, Seq),
-        (offset, length): (u64, u64),
         may_take: Result<Take, Refusal>,
         append: impl FnOnce(&mut Engine) -> Result<Lsn, quoin_store::Error>,
     ) -> Result<bool, Fatal> {
         let reason = match may_take {
             Ok(Take::Append) => match self.charging(self.party_of(id), |node| append(&mut node.engine)) {
                 Ok(_) => return Ok(true),
-                Err(error) => {
-                    let refusal = refusal_or_fatal(error)?;
-                    if refusal == Refusal::Disk {
-                        // The rest of the extent is unknown. The gateway will order a resync, which replaces it.
-                        self.find_damaged_entries(id, offset, length);
-                    }
-                    refusal
-                }
+                Err(error) => refusal_or_fatal(error)?,
             },
             Ok(Take::Known) => {
                 self.moved.insert(id);

@@ -497,8 +497,6 @@ impl Node {
                 disk: self.identity.disk,
                 session: id,
                 boot: self.identity.boot,
-                knows_write_zeros: true,
-                knows_readers: true,
             }),
         ));
         id

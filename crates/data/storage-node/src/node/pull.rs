@@ -5,7 +5,7 @@ use super::effects::Effect;
 use super::pace::Party;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use quoin_replication::replica::{PullError, PulledExtent, Puller, Repairer, Rest, Take, Verdict};
-use quoin_store::{DiskFormat, ExtentContent, PlaceId, View};
+use quoin_store::{ExtentContent, PlaceId, View};
 use quoin_types::collections::HashMap;
 use quoin_types::extent::ExtentInfo;
 use quoin_types::limits::SEGMENT_BYTES_MAX;
@@ -251,9 +251,7 @@ impl Node {
     fn weigh_loss(&self, id: PullId, pulled: &mut PulledExtent) -> Result<(), Refusal> {
         let pull = self.pulls.get(id).filter(|_| pulled.loss.is_some());
         let Some(Pull { replica, work: Work::Resync(puller), .. }) = pull else { return Ok(()) };
-        puller.weigh_loss(pulled, self.own_info(Site::live(*replica, pulled.extent)).ok().flatten())?;
-        let is_loss = pulled.loss.blocks & !pulled.keep_blocks != 0;
-        if is_loss && self.engine.disk_format() < DiskFormat::V5 { Err(Refusal::PeerDamaged) } else { Ok(()) }
+        puller.weigh_loss(pulled, self.own_info(Site::live(*replica, pulled.extent)).ok().flatten())
     }
 
     /// The peer has listed its snapshots. Deletes the replica's that belong to another history, and begins to pull

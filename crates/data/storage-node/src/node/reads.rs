@@ -399,7 +399,7 @@ impl Node {
         if content.loss.is_some() {
             self.peer_met_damage(site);
             // A disk that fails as a whole may work again, so its blocks are not lost.
-            if !fetch.knows_loss || self.disk_fault().is_some() {
+            if self.disk_fault().is_some() {
                 return self.fetch_refused(session, fetch, Refusal::Disk);
             }
         }

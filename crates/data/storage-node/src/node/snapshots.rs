@@ -35,7 +35,7 @@ impl Node {
         let replica = self.replicas.get(&id).ok_or(Refusal::UnknownReplica);
         let may_take = replica.and_then(|replica| replica.take_snapshot(session, epoch, seq));
         let make = |engine: &mut Engine| engine.create_snapshot(id, snapshot, seq);
-        if self.append(session, (id, epoch, seq), (0, 0), may_take, make)? {
+        if self.append(session, (id, epoch, seq), may_take, make)? {
             self.took(id, seq, 0, 0)?;
             self.ask_for_sync(id, self.stopwatch.at);
             // It may have been deleted before it arrived.

@@ -61,14 +61,7 @@ impl Engine {
             }
             self.space.retire(self.applied(), slots);
         }
-        if let Some(format) = applied.format {
-            tracing::info!(
-                format = format as u32,
-                "the disk has a new format, which older versions cannot open"
-            );
-            self.format = format;
-            self.allow_deferring(true);
-        }
+        self.format = applied.format.unwrap_or(self.format);
         self.pool.end_punch(&applied.free_chunks);
         self.space.finish_job(applied.space, &mut self.statistics);
         applied.reclaimed.into_iter().for_each(|(id, slots)| self.remove_reclaimed(id, slots));

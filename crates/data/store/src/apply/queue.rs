@@ -101,12 +101,6 @@ impl ApplyQueue {
         self.zeroing > 0
     }
 
-    /// Whether a record that no job has yet borrows blocks.
-    pub(crate) fn has_borrowing(&self) -> bool {
-        let mut changes = self.pending.iter().flat_map(|record| record.body.changes());
-        changes.any(|change| change.cell.borrowed_slot().is_some())
-    }
-
     /// Where a block of the slot is.
     pub(crate) fn source(&self, slot: Slot, block: u32) -> Source {
         self.slot_data.source(slot, block)

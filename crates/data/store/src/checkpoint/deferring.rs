@@ -3,7 +3,6 @@
 //! The room comes first, so that deferring never makes a checkpoint fail on a full filesystem. Without it, entries go
 //! straight to their maps.
 
-use crate::format::DiskFormat;
 use crate::format::checkpoint::{Checkpoint, LISTED_ENTRY_BYTES};
 use crate::{Engine, Error};
 
@@ -15,10 +14,6 @@ const JOURNAL_PARTS: u64 = 32;
 impl Engine {
     /// Lets entries be deferred, if the checkpoint files have room for them or, with `may_grow`, can get it.
     pub(crate) fn allow_deferring(&self, may_grow: bool) {
-        // E8: older versions do not read the entries in a checkpoint.
-        if self.format < DiskFormat::V3 {
-            return;
-        }
         let wanted = DEFERRED_MAX.min(self.journal.ring().bytes() / JOURNAL_PARTS / LISTED_ENTRY_BYTES);
         if self.write_back.entries.limit() as u64 == wanted {
             return;

@@ -62,7 +62,7 @@ pub(crate) struct ReplicaState {
     pub(crate) layers: Vec<LayerState>,
     /// The chunks that its map's file has. A restart reads only these.
     pub(crate) chunks: Vec<u64>,
-    /// The entries that replace those in the file, in order. Only in format 3 (E8).
+    /// The entries that replace those in the file, in order.
     pub(crate) deferred: Vec<ChunkEntries>,
     pub(crate) meta: Buffer,
 }

@@ -16,7 +16,6 @@ pub(crate) mod validate;
 
 use crate::Error;
 use crc32fast::Hasher;
-use quoin_types::limits::LAYERS_MAX;
 use quoin_types::{BLOCK_BYTES, DiskId};
 
 /// The version in the header of every structure but the superblock, which has the [`DiskFormat`].
@@ -25,7 +24,7 @@ pub(crate) const FORMAT_VERSION: u32 = 2;
 /// What a disk may contain. A version of Quoin that does not know a disk's format refuses the disk (E8).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DiskFormat {
-    /// Every version can open it. New disks begin with it.
+    /// Since version 0.1.0.
     V2 = 2,
     /// Entries may borrow blocks (E6), and checkpoints may list deferred entries (E3). Since version 0.3.0.
     V3 = 3,
@@ -36,14 +35,12 @@ pub enum DiskFormat {
 }
 
 impl DiskFormat {
+    /// The oldest format that the engine writes. New disks begin with it, and a start raises older ones to it.
+    pub const BASE: Self = Self::V5;
+
     /// The format with this number, if this version knows it.
     pub fn numbered(number: u32) -> Option<Self> {
         [Self::V2, Self::V3, Self::V4, Self::V5].into_iter().find(|format| *format as u32 == number)
-    }
-
-    /// The most layers that a replica may get. Older versions would take more for damage.
-    pub(crate) fn layers_max(self) -> usize {
-        if self >= Self::V4 { LAYERS_MAX } else { 1024 }
     }
 }
 

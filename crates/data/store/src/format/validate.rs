@@ -1,9 +1,9 @@
 //! Checks checkpoints and records for impossible values. Their content is untrusted, even if the checksum is right.
 
 use crate::Error;
+use crate::format::COUNT_MAX;
 use crate::format::checkpoint::{Checkpoint, LayerState, ReplicaState};
 use crate::format::entry::Layer;
-use crate::format::{COUNT_MAX, DiskFormat};
 use crate::maps::pool::CHUNK_ENTRIES;
 use quoin_types::limits::{LAYERS_MAX, SEGMENT_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
@@ -13,7 +13,7 @@ pub(crate) const LAYER_MAX: Layer = Layer(u32::MAX / 2);
 
 /// Refuses impossible checkpoints. Numbers that only rise must have room to do so, the journal's files must be as
 /// [`crate::Options`] allows, and the replicas as [`crate::Engine::create_replica`] makes them.
-pub(crate) fn check_checkpoint(checkpoint: &Checkpoint, format: DiskFormat) -> Result<(), Error> {
+pub(crate) fn check_checkpoint(checkpoint: &Checkpoint) -> Result<(), Error> {
     let Checkpoint { number, lsn, position, incarnation, geometry, replicas, .. } = checkpoint;
     let is_possible = [*number, lsn.0, *position, *incarnation].iter().all(|number| *number < COUNT_MAX)
         && position.is_multiple_of(BLOCK_BYTES)
@@ -22,7 +22,6 @@ pub(crate) fn check_checkpoint(checkpoint: &Checkpoint, format: DiskFormat) -> R
         && geometry.file_bytes <= 1 << 34
         && geometry.file_bytes.is_multiple_of(BLOCK_BYTES)
         && replicas.is_sorted_by(|a, b| a.id < b.id)
-        && (format >= DiskFormat::V3 || checkpoint.entry_count() == 0)
         && replicas.iter().all(is_replica);
     is_possible.then_some(()).ok_or_else(|| Error::corrupt("the checkpoint", "it contains impossible values"))
 }

@@ -1,6 +1,5 @@
 //! The last step of every change: appends its records to the batch, and makes them visible to reads.
 
-use crate::format::DiskFormat;
 use crate::format::entry::{Cell, Entry, MapId};
 use crate::format::record::{Body, ExtentChange};
 use crate::space::slots::Slot;
@@ -93,10 +92,6 @@ impl Engine {
         self.statistics.payload_bytes += record.body.data_bytes() as u64;
         self.survey_sees_record(&record, &effects.freed);
         for change in record.body.changes().iter().filter(|change| change.cell.has_loss()) {
-            debug_assert!(
-                self.format >= DiskFormat::V5 || change.cell == Cell::Lost,
-                "E8: older versions would serve it"
-            );
             self.losses.push((MapId { replica: id, layer: change.layer }, change.extent));
         }
         if let Some(replica) = self.replicas.get_mut(&id) {

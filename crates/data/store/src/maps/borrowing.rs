@@ -6,7 +6,6 @@
 //! it so; it appends nothing.
 
 use crate::engine::Engine;
-use crate::format::DiskFormat;
 use crate::format::entry::{Borrowed, Cell, Entry, Layer, MapId};
 use crate::format::record::ExtentChange;
 use crate::maps::layer::LayerMap;
@@ -43,8 +42,7 @@ pub(crate) struct Released {
 
 impl Engine {
     /// The change of a live entry to `entry`, whose record brings the blocks in `data_mask`. If it leaves its former slot
-    /// to a layer, it borrows the other blocks that are there. They are copied instead if that would take a third slot,
-    /// or if the disk's format is too old.
+    /// to a layer, it borrows the other blocks that are there. They are copied instead if that would take a third slot.
     pub(crate) fn partial_change(
         &self,
         id: ReplicaId,
@@ -55,12 +53,10 @@ impl Engine {
     ) -> ExtentChange {
         let mask = entry.own_mask() & !data_mask;
         let mut copy_from = old.shared_slot().filter(|_| mask != 0);
-        if old.entry.borrowed.is_some() {
-            if copy_from.is_some() {
-                quoin_types::mark!("layers.copied_beside_borrowed");
-            }
-        } else if self.format >= DiskFormat::V3 {
+        if old.entry.borrowed.is_none() {
             entry.borrowed = copy_from.take().map(|slot| Borrowed { slot, mask });
+        } else if copy_from.is_some() {
+            quoin_types::mark!("layers.copied_beside_borrowed");
         }
         ExtentChange { copy_from, data_mask, ..self.live_change(id, extent, entry) }
     }

@@ -2,7 +2,6 @@
 
 use crate::Error;
 use crate::engine::Engine;
-use crate::format::DiskFormat;
 use crate::format::entry::{Cell, Entry, Layer, MapId};
 use crate::space::slots::Slot;
 use quoin_types::{ExtentIndex, ReplicaId, SnapshotId, Version};
@@ -82,7 +81,7 @@ impl Engine {
     }
 
     /// The state of an extent before a change to this version, and who still needs that state. If its entry is damaged,
-    /// all its blocks count as lost, unless the disk's format cannot say so (L1).
+    /// all its blocks count as lost (L1).
     pub(crate) fn old_extent(
         &self,
         id: ReplicaId,
@@ -95,25 +94,8 @@ impl Engine {
             Ok(entry) => {
                 Ok(OldExtent { entry, is_written: entry != Entry::UNTOUCHED, is_lost: false, keeper })
             }
-            Err(Error::Corrupt { .. }) if self.format >= DiskFormat::V5 => {
-                Ok(OldExtent::lost(Entry::UNKNOWN, keeper))
-            }
+            Err(Error::Corrupt { .. }) => Ok(OldExtent::lost(Entry::UNKNOWN, keeper)),
             Err(error) => Err(error),
-        }
-    }
-
-    /// As [`Engine::old_extent`], for an extent that is replaced as a whole. Its old entry may be damaged.
-    pub(crate) fn replaced_extent(
-        &self,
-        id: ReplicaId,
-        extent: ExtentIndex,
-        version: Version,
-    ) -> Result<OldExtent, Error> {
-        match self.old_extent(id, extent, version) {
-            Err(Error::Corrupt { .. }) => {
-                Ok(OldExtent::lost(Entry::UNTOUCHED, self.replica_ref(id)?.keeper(extent, version)))
-            }
-            result => result,
         }
     }
 }

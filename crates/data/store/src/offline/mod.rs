@@ -9,7 +9,7 @@ pub(crate) mod report;
 use crate::format::checkpoint::{self, Checkpoint, ReplicaState};
 use crate::format::entry::{Cell, ENTRY_BYTES};
 use crate::format::starts::{self, Starts};
-use crate::format::{BLOCK, DiskFormat, Salt};
+use crate::format::{BLOCK, Salt};
 use crate::journal::reader::Reader;
 use crate::journal::ring::Ring;
 use crate::maps::digests::SavedDigests;
@@ -35,7 +35,6 @@ pub(crate) struct Offline {
     dir: Arc<dyn Dir>,
     _lock: Lock,
     identity: Identity,
-    format: DiskFormat,
     pub(crate) salt: Salt,
     checkpoint: Checkpoint,
     ring: Ring,
@@ -87,11 +86,10 @@ impl Offline {
             Ok(()) => Error::corrupt("the disk", "see the report"),
             Err(error) => error,
         };
-        let (identity, format) =
-            read_superblock(&**dir).map_err(|error| note(Part::Superblock, error, report))?;
+        let (identity, _) = read_superblock(&**dir).map_err(|error| note(Part::Superblock, error, report))?;
         let lock = lock(&**dir)?;
         let salt = Salt::of_disk(identity.disk);
-        let checkpoint = recovery::load_checkpoint(&**dir, salt, format);
+        let checkpoint = recovery::load_checkpoint(&**dir, salt);
         let checkpoint = checkpoint.map_err(|error| note(Part::Checkpoint, error, report))?;
         let ring = Ring::open(&**dir, checkpoint.geometry);
         let ring = ring.map_err(|error| note(Part::Journal, error, report))?;
@@ -104,17 +102,7 @@ impl Offline {
                 journal_end::is_empty_before_bad_sector(&**dir, salt, &starts, &checkpoint, &ring)
             })
             .unwrap_or(false);
-        Ok(Self {
-            dir: dir.clone(),
-            _lock: lock,
-            identity,
-            format,
-            salt,
-            checkpoint,
-            ring,
-            is_journal_empty,
-            data,
-        })
+        Ok(Self { dir: dir.clone(), _lock: lock, identity, salt, checkpoint, ring, is_journal_empty, data })
     }
 
     pub(crate) fn reader(&self) -> Reader {
@@ -184,7 +172,7 @@ impl Offline {
         report: &mut Report,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<(), Error> {
-        let mut owners = Owners::new(self.format, self.identity.capacity_bytes / EXTENT_BYTES);
+        let mut owners = Owners::new(self.identity.capacity_bytes / EXTENT_BYTES);
         let total = all.replicas.values().map(|found| found.pieces().len() as u64).sum();
         let mut done = 0;
         // The next start also opens the maps of replicas that the journal drops (or creates again), to free their

@@ -1,6 +1,5 @@
 //! Checks that each slot has one owner, and that entries borrow only from older ones of their extent (E6).
 
-use crate::format::DiskFormat;
 use crate::format::entry::{Entry, Layer};
 use crate::offline::report::{Part, Problem};
 use crate::space::slots::{Slot, Slots};
@@ -9,7 +8,6 @@ use quoin_types::{ExtentIndex, ReplicaId};
 
 /// The slots that the entries seen so far own and borrow.
 pub(super) struct Owners {
-    format: DiskFormat,
     slots: Slots,
     /// Those entries of the current replica that may lend, and those that borrow.
     lenders: HashMap<Slot, (ExtentIndex, Layer)>,
@@ -19,9 +17,9 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    pub(super) fn new(format: DiskFormat, slots: u64) -> Self {
+    pub(super) fn new(slots: u64) -> Self {
         let (lenders, borrowers, strays) = Default::default();
-        Self { format, slots: Slots::new(slots), lenders, borrowers, strays }
+        Self { slots: Slots::new(slots), lenders, borrowers, strays }
     }
 
     /// Adds an entry of the current replica.
@@ -37,12 +35,6 @@ impl Owners {
             return Err(foreign(slot, replica, extent));
         }
         match entry.borrowed {
-            Some(_) if self.format < DiskFormat::V3 => {
-                let message = format!(
-                    "extent {extent} of copy {replica} borrows blocks, which this disk's format does not allow"
-                );
-                return Err(Problem::new(Part::Map, message));
-            }
             Some(borrowed) => self.borrowers.push((borrowed.slot, extent, layer)),
             None if layer != Layer::LIVE => _ = self.lenders.insert(slot, (extent, layer)),
             None => {}

@@ -2,7 +2,6 @@
 //! wrong (rules L1, V2).
 
 use crate::engine::Engine;
-use crate::format::DiskFormat;
 use crate::format::entry::{Cell, Entry, Layer};
 use crate::format::record::Body;
 use crate::journal::append::SlotEffects;
@@ -93,7 +92,6 @@ impl Engine {
     pub fn distrust(&mut self, id: ReplicaId, view: View, extent: ExtentIndex) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
         self.check_extent(id, extent)?;
-        self.check_may_record_loss(id, extent)?;
         let map = self.map_of(id, view)?;
         let replica = self.replica_ref(id)?;
         let version = replica.live.position;
@@ -107,14 +105,5 @@ impl Engine {
         let effects = SlotEffects { taken: slots.len() as u64, freed: Vec::new() };
         self.append(id, None, Body::Extents { changes, runs: Vec::new() }, effects)
             .inspect_err(|_| self.space.put_back(slots))
-    }
-
-    /// E8: refuses lost blocks on a disk that older versions would open, because those would serve them.
-    pub(crate) fn check_may_record_loss(&self, id: ReplicaId, extent: ExtentIndex) -> Result<(), Error> {
-        if self.format >= DiskFormat::V5 {
-            return Ok(());
-        }
-        let what = format!("extent {extent} of copy {id}");
-        Err(Error::corrupt(what, "this disk can record that only after the cluster's upgrade"))
     }
 }

@@ -29,14 +29,11 @@ impl Engine {
         keep_blocks: u16,
     ) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
-        self.check_content(id, &content, keep_blocks)?;
+        self.check_content(id, &content)?;
         let (info, absent) = (content.info(), content.absent());
         let ExtentContent { extent, version, data, .. } = content;
         self.check_record(record::HEADER_BYTES + 2 * record::CHANGE_BYTES + data.len())?;
-        let old = match keep_blocks {
-            0 => self.replaced_extent(id, extent, version)?,
-            _ => self.old_extent(id, extent, version)?,
-        };
+        let old = self.old_extent(id, extent, version)?;
         // No block that is kept is newer than the position. A higher version is left from a discarded write.
         let position = self.replica_ref(id)?.live.position;
         let own_version = old.entry.info().known_version().map_or(position, |own| own.min(position));
@@ -55,18 +52,14 @@ impl Engine {
             .inspect_err(|_| self.space.put_back(new_slot))
     }
 
-    fn check_content(&self, id: ReplicaId, content: &ExtentContent, keep_blocks: u16) -> Result<(), Error> {
+    fn check_content(&self, id: ReplicaId, content: &ExtentContent) -> Result<(), Error> {
         self.check_extent(id, content.extent)?;
         if content.data.len() != content.absent().count_zeros() as usize * BLOCK
             || !content.loss.fits(content.zero_mask)
         {
             return Err(Error::Misaligned { what: "the extent's data" });
         }
-        if content.loss.blocks & !keep_blocks == 0 {
-            Ok(())
-        } else {
-            self.check_may_record_loss(id, content.extent)
-        }
+        Ok(())
     }
 
     /// Refuses an extent beyond the end of the segment. A peer may have one already, while the volume grows.
@@ -108,7 +101,7 @@ impl Engine {
         placed: Placed,
     ) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
-        let old = self.replaced_extent(id, extent, version)?;
+        let old = self.old_extent(id, extent, version)?;
         self.prepare_maps(id, std::iter::once((extent, &old)))?;
         let info = ExtentInfo { version, zero_mask, checksums: *checksums, loss: Loss::NONE };
         let mut entry = merge(old.entry, &info, 0);

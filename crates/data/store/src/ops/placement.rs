@@ -337,7 +337,7 @@ impl Engine {
 
     /// Whether a write can go to the slot that the extent has.
     fn has_place(&self, id: ReplicaId, extent: ExtentIndex, version: Version) -> bool {
-        self.replaced_extent(id, extent, version).is_ok_and(|old| !wants_slot(&old))
+        self.old_extent(id, extent, version).is_ok_and(|old| !wants_slot(&old))
     }
 
     /// As [`Engine::place_write`], for [`Engine::put_placed_extent`]. `data` contains the blocks that are not in

@@ -10,6 +10,7 @@ use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
 use crate::maps::view::View;
 use crate::{Error, Lsn};
+use quoin_types::limits::LAYERS_MAX;
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
 
 /// A snapshot of a replica.
@@ -33,8 +34,7 @@ impl Engine {
         if live.layers.iter().any(|info| info.snapshot == snapshot && !info.deleted) {
             return Err(Error::SnapshotExists { replica: id, snapshot });
         }
-        // E8
-        if live.layers.len() >= self.format.layers_max() || live.last_layer >= LAYER_MAX {
+        if live.layers.len() >= LAYERS_MAX || live.last_layer >= LAYER_MAX {
             return Err(Error::TooManySnapshots { replica: id });
         }
         let layer = Layer(live.last_layer.0 + 1);

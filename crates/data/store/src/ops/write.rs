@@ -150,11 +150,8 @@ impl Engine {
         let mut edits = SmallVec::<[_; 2]>::with_capacity(extents);
         let mut placed = placed.iter().copied();
         for (extent, blocks) in parts(offset_bytes, length) {
-            let (old, placed) = match blocks == WHOLE {
-                true => (self.replaced_extent(id, extent, seq)?, placed.next()),
-                false => (self.old_extent(id, extent, seq)?, None),
-            };
-            edits.push((extent, blocks, old, placed));
+            let placed = if blocks == WHOLE { placed.next() } else { None };
+            edits.push((extent, blocks, self.old_extent(id, extent, seq)?, placed));
         }
         self.prepare_maps(id, edits.iter().map(|(extent, _, old, _)| (*extent, old)))?;
         let without_slot = edits.iter().filter(|(.., old, placed)| placed.is_none() && wants_slot(old));

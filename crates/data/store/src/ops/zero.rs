@@ -6,7 +6,7 @@ use crate::format::record::{Body, CHANGE_BYTES, HEADER_BYTES};
 use crate::journal::append::SlotEffects;
 use crate::maps::map_file::extents_of;
 use crate::maps::view::OldExtent;
-use crate::ops::write::{WHOLE, parts};
+use crate::ops::write::parts;
 use crate::space::slots::Slot;
 use crate::{Error, Lsn};
 use quoin_types::limits::ERASE_BYTES_MAX;
@@ -121,7 +121,7 @@ impl Engine {
         for chunk in replica.map.chunks_with_data(extents) {
             let mut kept = Vec::new();
             for extent in extents_of(chunk, extents).map(ExtentIndex) {
-                let old = self.replaced_extent(id, extent, version)?;
+                let old = self.old_extent(id, extent, version)?;
                 kept.extend(old.has_data_to_keep().then_some((extent, old)));
             }
             for kept in kept.chunks(KEPT_EXTENTS_MAX) {
@@ -159,10 +159,7 @@ impl Engine {
     ) -> Result<Parts, Error> {
         let mut edits: Vec<(ExtentIndex, OldExtent, Entry)> = Vec::new();
         for (extent, blocks) in parts {
-            let old = match blocks == WHOLE {
-                true => self.replaced_extent(id, extent, seq)?,
-                false => self.old_extent(id, extent, seq)?,
-            };
+            let old = self.old_extent(id, extent, seq)?;
             let mut entry = old.entry.changed_by(seq);
             blocks.for_each(|block| entry.set_zero(block));
             edits.push((extent, old, entry));

@@ -1,7 +1,7 @@
 //! Formats, opens and shuts down a disk.
 
 use super::start_log::{StartLog, mark_failure};
-use super::upgrade::durable_format;
+use super::upgrade::raise_to_base;
 use super::{journal_end, recovery};
 use crate::apply::queue::{ApplyQueue, BatchEnd};
 use crate::checkpoint::replay_cost::ReplayCost;
@@ -131,13 +131,13 @@ impl Engine {
         write_durably(dir, starts::NAME, starts.offset(), &starts.encode(salt))?;
         write_durably(dir, superblock::NAME, 0, &[0; BLOCK])?;
         dir.sync().map_err(Error::io("formatting"))?;
-        write_durably(dir, superblock::NAME, 0, &superblock::encode(identity, DiskFormat::V2))
+        write_durably(dir, superblock::NAME, 0, &superblock::encode(identity, DiskFormat::BASE))
     }
 
-    /// Opens a disk: locks the directory, raises the start counter, replays the journal and checks every map entry.
-    /// `boot` is the id of the running kernel's boot. With a `cluster`, disks of other clusters are refused. A storage
-    /// node uses [`Engine::look_at`] and [`Unopened::open`] instead: the managers must first allow its start (rule C2), and
-    /// it cannot wait for all maps.
+    /// Opens a disk: locks the directory, raises the start counter and an old format, replays the journal and checks every
+    /// map entry. `boot` is the id of the running kernel's boot. With a `cluster`, disks of other clusters are refused. A
+    /// storage node uses [`Engine::look_at`] and [`Unopened::open`] instead: the managers must first allow its start (rules
+    /// C2, E8), and it cannot wait for all maps.
     pub fn open(
         dir: Arc<dyn Dir>,
         cluster: Option<ClusterId>,
@@ -162,12 +162,12 @@ impl Engine {
         let lock = lock(&*dir)?;
         let first = [superblock::NAME, starts::NAME, checkpoint::file_name(0), checkpoint::file_name(1)];
         drop_from_cache(&*dir, |name| first.contains(&name))?;
-        let (identity, format) = read_superblock(&*dir)?;
+        let identity = Engine::identify(&*dir)?;
         if let Some(expected) = cluster.filter(|cluster| *cluster != identity.cluster) {
             return Err(Error::WrongCluster { found: identity.cluster, expected });
         }
         let salt = Salt::of_disk(identity.disk);
-        let checkpoint = recovery::load_checkpoint(&*dir, salt, format)?;
+        let checkpoint = recovery::load_checkpoint(&*dir, salt)?;
         let starts = Starts::latest(
             &read_whole(&*dir, starts::NAME, BadSectors::AreZeros)?.unwrap_or_default(),
             salt,
@@ -216,7 +216,7 @@ impl Engine {
         }
 
         let device = Device::new(dir.clone());
-        let format = durable_format(&*dir)?;
+        let format = raise_to_base(&*dir)?;
         let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA))?;
         data.expect_random_reads().map_err(Error::io(DATA))?;
         let Checkpoint { lsn, position, .. } = checkpoint;

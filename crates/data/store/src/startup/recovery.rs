@@ -3,10 +3,10 @@
 use crate::apply::queue::BatchEnd;
 use crate::checkpoint::replay_cost::Cost;
 use crate::engine::Engine;
+use crate::format::Salt;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::record::{Body, Record};
 use crate::format::validate::{check_checkpoint, is_segment};
-use crate::format::{DiskFormat, Salt};
 use crate::journal::reader::Reader;
 use crate::maps::layer::LayerMap;
 use crate::maps::live_map::ExtentMap;
@@ -23,12 +23,12 @@ const GROUP_BYTES: u64 = 16 << 20;
 
 /// The later of the two checkpoints. If one is not valid, a crash may have torn it, and the other counts. Whether the
 /// journal from there on is still whole is checked in the rest of the ring by [`Engine::recover`].
-pub(crate) fn load_checkpoint(dir: &dyn Dir, salt: Salt, format: DiskFormat) -> Result<Checkpoint, Error> {
+pub(crate) fn load_checkpoint(dir: &dyn Dir, salt: Salt) -> Result<Checkpoint, Error> {
     let (even, odd) = (read_checkpoint(dir, 0, salt)?, read_checkpoint(dir, 1, salt)?);
     let latest = even.into_iter().chain(odd).max_by_key(|checkpoint| checkpoint.number);
     let latest =
         latest.ok_or_else(|| Error::corrupt("the checkpoint", "neither of its two files is valid"))?;
-    check_checkpoint(&latest, format)?;
+    check_checkpoint(&latest)?;
     Ok(latest)
 }
 

@@ -71,8 +71,8 @@ impl Unopened {
         Self { capacity_bytes: Some(capacity_bytes), ..self }
     }
 
-    /// Starts the disk: raises the start counter and replays the journal. The maps are usually left to
-    /// [`Engine::survey`]. `boot` is the id of the running kernel's boot, and `mark` identifies this process.
+    /// Starts the disk: raises the start counter and an old format (E8), and replays the journal. The maps are usually left
+    /// to [`Engine::survey`]. `boot` is the id of the running kernel's boot, and `mark` identifies this process.
     pub fn open(self, boot: BootId, options: Options, mark: StartMark) -> Result<(Engine, Opened), Error> {
         let dir = self.dir.clone();
         Engine::start(self, boot, options, mark).inspect_err(|error| {

@@ -1,5 +1,5 @@
-//! Raises the format of an open disk (E8). Whatever an older format contains is valid in the newer one, so only the
-//! superblock changes, with a write of one sector. When that is allowed is up to the engine's owner.
+//! Raises a disk's format (E8): to [`DiskFormat::BASE`] at its start, and beyond that when the engine's owner says so.
+//! Whatever an older format contains is valid in the newer one, so only the superblock changes, with a write of one sector.
 
 use crate::format::{DiskFormat, superblock};
 use crate::startup::open::{read_superblock, write_durably};
@@ -16,15 +16,24 @@ impl Upgrade {
     /// Returns the format, which is durable then.
     pub(crate) fn run(&self, dir: &dyn Dir) -> Result<DiskFormat, Error> {
         write_durably(dir, superblock::NAME, 0, &superblock::encode(&self.identity, self.format))?;
+        tracing::info!(
+            format = self.format as u32,
+            "the disk has a new format, which older versions cannot open"
+        );
         Ok(self.format)
     }
 }
 
-/// The format that the device has. The last process may have ended before it could sync a new one.
-pub(super) fn durable_format(dir: &dyn Dir) -> Result<DiskFormat, Error> {
+/// Raises an old disk to [`DiskFormat::BASE`], and returns the format that the device has then. This needs no free space.
+pub(super) fn raise_to_base(dir: &dyn Dir) -> Result<DiskFormat, Error> {
+    // The last process may have ended before it could sync a new format.
     let file = dir.open(superblock::NAME, OpenMode::Existing);
     file.and_then(|file| file.sync()).map_err(Error::io(superblock::NAME))?;
-    Ok(read_superblock(dir)?.1)
+    let (identity, format) = read_superblock(dir)?;
+    if format >= DiskFormat::BASE {
+        return Ok(format);
+    }
+    Upgrade { identity, format: DiskFormat::BASE }.run(dir)
 }
 
 impl Engine {
