@@ -96,13 +96,6 @@ impl Rack {
             roles.start_process("storage-node", node, &config);
         }
         let gateway = roles.start_gateway_with("gateway", Self::CUBIC);
-        // A new disk defers no map entries until the managers have raised its format.
-        for node in &nodes {
-            until("the disk's format to be raised", PATIENCE, || {
-                let format = roles.metric(node, "quoin_storage_node_disk_format")?;
-                (format >= 3.0).then_some(()).ok_or(format.to_string())
-            });
-        }
         Self { roles, disks, nodes, links, gateway, files }
     }
 

@@ -11,7 +11,7 @@ use clap::Parser;
 use hollow::HollowDir;
 use quoin_disk::{Dir, OpenMode, OsDir};
 use quoin_e2e::clock::now;
-use quoin_store::{DiskFormat, Engine, Identity};
+use quoin_store::{Engine, Identity};
 use quoin_types::limits::SEGMENT_BYTES_MAX as SEGMENT;
 use quoin_types::random::Random;
 use quoin_types::{BootId, ClusterId, DiskId, ReplicaId, Seq, SnapshotId, StartMark};
@@ -111,7 +111,6 @@ fn fill(path: &Path, segments: u64, options: &Options, random: &mut Random) {
         .and_then(|data| data.set_len(capacity_bytes))
         .expect("a sparse file");
     let mut engine = open(Arc::new(HollowDir(dir)));
-    engine.raise_format(DiskFormat::V3);
     let data = Bytes::from(vec![7; MIB as usize]);
     for id in (0..segments).map(ReplicaId) {
         engine.create_replica(id, SEGMENT, Bytes::new()).expect("a replica");

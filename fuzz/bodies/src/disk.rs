@@ -13,8 +13,8 @@ fn begin(input: &[u8]) -> Option<(&'static Template, MemDir, u8, Source<'_>)> {
     let mut source = Source(input);
     let mode = source.u8()?;
     let kind = match mode >> 6 {
-        0 | 1 => Kind::OldestFormat,
-        2 => Kind::NewestFormat,
+        0 | 1 => Kind::Plain,
+        2 => Kind::WithGap,
         _ => Kind::WithLosses,
     };
     let template = template(kind, mode & 1 != 0);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoin_disk::{Dir, MemDir};
-use quoin_store::{DiskFormat, Engine, Error, ExtentContent, Identity, Options, View};
+use quoin_store::{Engine, Error, ExtentContent, Identity, Options, View};
 use quoin_types::extent::{ExtentInfo, Loss};
 use quoin_types::{
     BLOCK_BYTES, BootId, ClusterId, DiskId, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId, StartMark,
@@ -47,14 +47,14 @@ pub(crate) struct Template {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    OldestFormat,
-    NewestFormat,
-    /// The newest format, with lost blocks in a snapshot, in a map and in the journal.
+    Plain,
+    /// After a crash, its journal has a batch behind a gap (E4).
+    WithGap,
+    /// The same, with lost blocks in a snapshot, in a map and in the journal.
     WithLosses,
 }
 
-/// A disk that was shut down, or that crashed with applied, unapplied and placed records in its journal. In the newest
-/// format, it then also has a batch behind a gap (E4).
+/// A disk that was shut down, or that crashed with applied, unapplied and placed records in its journal.
 pub(crate) fn template(kind: Kind, is_clean: bool) -> &'static Template {
     static TEMPLATES: [[OnceLock<Template>; 2]; 3] = [const { [const { OnceLock::new() }; 2] }; 3];
     TEMPLATES[kind as usize][usize::from(is_clean)].get_or_init(|| make(kind, is_clean))
@@ -119,14 +119,12 @@ fn make(kind: Kind, is_clean: bool) -> Template {
 }
 
 fn fill(image: &MemDir, history: &mut History, kind: Kind, is_clean: bool) -> Result<Vec<MemDir>, Error> {
-    let format = if kind == Kind::OldestFormat { DiskFormat::V2 } else { DiskFormat::V5 };
     let [one, two, three] = [1, 2, 3].map(ReplicaId);
     let [early, late, gone] = [1, 2, 3].map(SnapshotId);
     let identity = Identity { cluster: CLUSTER, disk: DISK, capacity_bytes: 20 * EXTENT_BYTES };
     Engine::format(image, &identity)?;
     let mut earlier = vec![image.process_crash()];
     let mut engine = open(image)?;
-    engine.raise_format(format);
     engine.create_replica(one, 6 * EXTENT_BYTES + 3 * BLOCK_BYTES, Bytes::from_static(b"some meta"))?;
     engine.create_replica(three, EXTENT_BYTES, Bytes::new())?;
     for seq in 1..=10u64 {
@@ -134,7 +132,6 @@ fn fill(image: &MemDir, history: &mut History, kind: Kind, is_clean: bool) -> Re
         write(&mut engine, history, one, seq, seq * 7 % 90, &values)?;
         settle(&mut engine)?;
     }
-    assert_eq!(engine.disk_format(), format);
     write(&mut engine, history, three, 1, 0, &[7])?;
     if kind == Kind::WithLosses {
         lose_blocks(&mut engine, history, one, ExtentIndex(5))?;
@@ -175,7 +172,7 @@ fn fill(image: &MemDir, history: &mut History, kind: Kind, is_clean: bool) -> Re
     engine.commit()?;
     if is_clean {
         engine.shutdown()?;
-    } else if kind != Kind::OldestFormat {
+    } else if kind != Kind::Plain {
         leave_gap(&mut engine, history, two)?;
     }
     // An outdated page of a layer may refer to a newer state of the extent, so anything ever written there may be read.

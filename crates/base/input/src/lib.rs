@@ -1,10 +1,11 @@
 //! Reads the files that users name: up to a limit, and in the encodings in which editors and shells save them.
 //!
-//! It parses only [`fstab`]. Any of them may have a secret, so no error repeats their content, and their buffers are
-//! wiped. An error continues "cannot read FILE: ".
+//! It parses only [`fstab`] and [`mountinfo`]. Any file may have a secret, so no error repeats its content, and its
+//! buffers are wiped. An error continues "cannot read FILE: ".
 
 mod encoding;
 pub mod fstab;
+pub mod mountinfo;
 mod place;
 
 pub use place::place;

@@ -13,12 +13,13 @@ use quoin_os::clock;
 use quoin_replication::Nearby;
 use quoin_rpc::{AgentClient, is_unreachable};
 use quoin_service::alarm::Alarm;
+use quoin_service::log_limit::LogLimit;
 use quoin_types::{Moment, VolumeId};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Checking for changes takes longer the more segments there are. The pause after it is this many times as long.
 const PAUSE_FACTOR: u32 = 20;
@@ -167,6 +168,7 @@ async fn complete(gateway: &Gateway, request: &mut v1::GatewayHeartbeatRequest, 
 /// Returns only if a shard hangs.
 async fn heartbeats(gateway: Rc<Gateway>) {
     let (shell, mut checks, probes, mut missed) = (&gateway.shell, Checks::new(), Probes::default(), 0);
+    let refusals = LogLimit::<1>::default();
     while missed < MISSED_MAX {
         let latest = shell.control.borrow().next_heartbeat(&shell.core.borrow());
         let news = &shell.shard_has_news;
@@ -217,6 +219,11 @@ async fn heartbeats(gateway: Rc<Gateway>) {
                     probes.begin(shell, reply.probe);
                     reply.questions.into_iter().for_each(|question| questions::answer(&gateway, question));
                 }
+            }
+            Err(status)
+                if status.code() == Code::FailedPrecondition && refusals.count(clock::now()).is_some() =>
+            {
+                tracing::warn!(error = status.message(), "the cluster managers take no heartbeat");
             }
             Err(status) => tracing::debug!(error = status.message(), "a heartbeat failed"),
         }

@@ -10,6 +10,7 @@ use quoin_api::v1::{
 use quoin_os::clock;
 use quoin_rpc::AgentClient;
 use quoin_service::alarm::Alarm;
+use quoin_service::log_limit::LogLimit;
 use quoin_storage_node::agent::Agent;
 use quoin_storage_node::convert;
 use quoin_storage_node::node::{Fatal, Node};
@@ -17,7 +18,7 @@ use quoin_types::identity::{Principal, Role};
 use quoin_types::{EXTENT_BYTES, ReplicaId};
 use std::rc::Rc;
 use std::time::Duration;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// How long to wait before trying a failed call again.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
@@ -43,6 +44,7 @@ fn with_agent<T>(shell: &Shell, build: impl FnOnce(&mut Agent, &Node) -> T) -> O
 
 async fn heartbeats(shell: &Shell, interval: Duration, room: &Room) {
     let mut alarm = Alarm::new();
+    let refusals = LogLimit::<1>::default();
     while let Some(mut request) = with_agent(shell, |agent, node| agent.heartbeat(node, clock::now())) {
         request.unix_ms = clock::unix_ms();
         let held_bytes = with_agent(shell, |_, node| node.engine().promisable() * EXTENT_BYTES).unwrap_or(0);
@@ -66,6 +68,11 @@ async fn heartbeats(shell: &Shell, interval: Duration, room: &Room) {
                     tracing::error!(%error, "the cluster managers no longer accept this node");
                     return shell.shutdown.cancel();
                 }
+            }
+            Err(status)
+                if status.code() == Code::FailedPrecondition && refusals.count(clock::now()).is_some() =>
+            {
+                tracing::warn!(error = status.message(), "the cluster managers take no heartbeat");
             }
             Err(status) => tracing::debug!(error = status.message(), "a heartbeat failed"),
         }

@@ -1,6 +1,7 @@
 //! Measures the free space of the filesystem that the disk is on. The managers divide it among the nodes that share it.
 
 use quoin_api::v1::FilesystemRoom;
+use quoin_input::mountinfo::Table;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -43,21 +44,18 @@ fn measure(dir: &File, id: &str) -> Option<FilesystemRoom> {
 fn identify(dir: &File) -> io::Result<String> {
     let read = |path: &str| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
     let about = read(&format!("/proc/self/fdinfo/{}", dir.as_raw_fd()));
-    let mounts = read("/proc/self/mountinfo");
-    let mount = about.lines().find_map(|line| line.strip_prefix("mnt_id:"));
+    let mounts = Table::parse(&read("/proc/self/mountinfo"));
+    let mount = about.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
     let device = dir.metadata()?.dev();
     let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
-    let pool = mount.and_then(|mount| pool_of(&mounts, mount.trim())).unwrap_or(&device);
+    let pool = mount.and_then(|mount| pool_of(&mounts, mount)).unwrap_or(&device);
     Ok(format!("{}/{pool}", quoin_os::clock::boot_id()?))
 }
 
 /// Where a mount's space comes from. Unlike `stat`, `mountinfo` gives all subvolumes of btrfs the same device.
-fn pool_of<'a>(mounts: &'a str, mount: &str) -> Option<&'a str> {
-    let line = mounts.lines().find(|line| line.split(' ').next() == Some(mount))?;
-    match line.split_once(" - zfs ") {
-        Some((_, dataset)) => dataset.split(['/', ' ']).next(),
-        None => line.split(' ').nth(2),
-    }
+fn pool_of(mounts: &Table, id: u64) -> Option<&str> {
+    let mount = mounts.iter().find(|mount| mount.id == id)?;
+    if mount.filesystem == "zfs" { mount.source.split('/').next() } else { Some(mount.number()) }
 }
 
 #[cfg(test)]
@@ -72,8 +70,8 @@ mod tests {
                       3 10 0:35 /b /b rw - btrfs /dev/sdb rw,subvol=/b\n\
                       4 10 0:41 / /tank rw - zfs tank rw\n\
                       5 10 0:42 / /tank/b rw - zfs tank/b rw\n";
-        let pools =
-            ["10", "1", "2", "3", "4", "5", "6"].map(|mount| pool_of(mounts, mount).unwrap_or("none"));
+        let mounts = Table::parse(mounts);
+        let pools = [10, 1, 2, 3, 4, 5, 6].map(|mount| pool_of(&mounts, mount).unwrap_or("none"));
         assert_eq!(pools, ["8:1", "8:1", "0:35", "0:35", "tank", "tank", "none"]);
     }
 

@@ -245,14 +245,4 @@ pub(super) async fn register(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::admin_address;
-
-    #[test]
-    fn an_unspecified_address_is_not_reported() {
-        let at = |listen: &str| admin_address(listen.parse().unwrap(), "host-1.example:7410");
-        assert_eq!(at("0.0.0.0:7411"), "host-1.example:7411");
-        assert_eq!(at("[::]:7411"), "host-1.example:7411");
-        assert_eq!(at("127.0.0.1:7411"), "127.0.0.1:7411");
-    }
-}
+mod tests;

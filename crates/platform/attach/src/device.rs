@@ -101,8 +101,8 @@ pub struct Backend {
     pub gateway: String,
     /// The volume's name.
     pub volume: String,
-    /// The attachment that the device began with. `None`, and no `#` in the text, if the gateway was too old to send
-    /// it.
+    /// The attachment that the device began with. `None`, and no `#` in the text, if the server sends none, as that of a
+    /// backup does.
     pub origin: Option<Origin>,
 }
 

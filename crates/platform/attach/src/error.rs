@@ -42,8 +42,10 @@ pub enum Error {
          this machine's cache of it may be stale"
     )]
     Interrupted(String),
-    /// The gateway does not say whether the kernel's cache is still valid, because it was downgraded.
-    #[error("the gateway at {address} is too old to confirm that nobody else used volume {volume}")]
+    /// The server does not say whether the kernel's cache is still valid, as every gateway does.
+    #[error(
+        "the server at {address} is not a gateway, and cannot confirm that nobody else used volume {volume}"
+    )]
     Unconfirmed {
         /// The gateway's address.
         address: String,

@@ -654,7 +654,7 @@ fn a_new_volume_of_the_same_name_is_another_one() {
     });
 }
 
-/// The gateway is of an older version. A newer one may still confirm it.
+/// Another NBD server has the address. The gateway may still return, and confirm it.
 #[test]
 fn requests_wait_while_the_gateway_does_not_send_its_attachment() {
     play(async {

@@ -1,132 +1,18 @@
 //! The table of mounts, and the changes to it that need no program.
-//!
-//! Everything is read from `mountinfo` (proc(5)). Asking a mount itself would fail or hang when its device does.
 
 use crate::Error;
 use crate::device::Device;
-use quoin_input::fstab::unescaped;
 use rustix::fs::{CWD, Dir, IFlags, Mode, OFlags};
 use rustix::mount::{self, MoveMountFlags, OpenTreeFlags, UnmountFlags};
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::io;
+use std::path::Path;
 
-/// One line of `mountinfo`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mount {
-    /// The mount point.
-    pub point: PathBuf,
-    /// The type of the filesystem.
-    pub filesystem: String,
-    pub(crate) id: u64,
-    pub(crate) parent: u64,
-    /// What `mount` was given, such as the device's path.
-    pub(crate) source: String,
-    /// The filesystem's device, `major:minor`.
-    number: String,
-    /// What is mounted, as a path within the filesystem.
-    root: PathBuf,
-    options: String,
-    filesystem_options: String,
-}
+pub use quoin_input::mountinfo::{Mount, Table};
 
-impl Mount {
-    fn parse(line: &str) -> Option<Self> {
-        let (own, common) = line.split_once(" - ")?;
-        let (mut own, mut common) = (own.split(' '), common.split(' '));
-        Some(Self {
-            id: own.next()?.parse().ok()?,
-            parent: own.next()?.parse().ok()?,
-            number: own.next()?.to_owned(),
-            root: unescaped(own.next()?).into(),
-            point: unescaped(own.next()?).into(),
-            options: own.next()?.to_owned(),
-            filesystem: common.next()?.to_owned(),
-            source: unescaped(common.next()?),
-            filesystem_options: common.next()?.to_owned(),
-        })
-    }
-
-    /// Its filesystem's device, `major:minor`.
-    pub fn number(&self) -> &str {
-        &self.number
-    }
-
-    /// Whether its filesystem is on the device `major:minor`.
-    pub fn is_on(&self, number: &str) -> bool {
-        self.number == number
-    }
-
-    /// The device whose file is bound here.
-    pub fn bound_device(&self) -> Option<Device> {
-        let device: Device = self.root.to_str()?.strip_prefix('/')?.parse().ok()?;
-        (self.filesystem.ends_with("tmpfs") && self.point != device.path()).then_some(device)
-    }
-
-    /// Whether it has one of the options that each mount has for itself, such as `ro` or `noexec`.
-    pub fn has(&self, option: &str) -> bool {
-        self.options.split(',').any(|one| one == option)
-    }
-
-    /// Whether it was mounted for writing, but the filesystem no longer writes, as after an error.
-    pub fn has_stopped_writing(&self) -> bool {
-        let is_stop = |option| matches!(option, "ro" | "emergency_ro" | "shutdown");
-        self.has("rw") && self.filesystem_options.split(',').any(is_stop)
-    }
-}
-
-/// The mounts that a process sees, oldest first.
-#[derive(Clone, Debug)]
-pub struct Table(Vec<Mount>);
-
-impl Table {
-    /// Reads a `mountinfo` file.
-    ///
-    /// # Errors
-    ///
-    /// It cannot be read.
-    pub fn read(path: &Path) -> io::Result<Self> {
-        Ok(Self::parse(&String::from_utf8_lossy(&fs::read(path)?)))
-    }
-
-    /// Parses the text of a `mountinfo` file.
-    pub fn parse(text: &str) -> Self {
-        Self(text.lines().filter_map(Mount::parse).collect())
-    }
-
-    /// All mounts.
-    pub fn iter(&self) -> impl Iterator<Item = &Mount> {
-        self.0.iter()
-    }
-
-    /// The topmost mount on a path.
-    pub fn at(&self, point: &Path) -> Option<&Mount> {
-        self.0.iter().rfind(|mount| mount.point == point)
-    }
-
-    /// The mount that has a path, which must be without links.
-    pub fn below(&self, path: &Path) -> Option<&Mount> {
-        path.ancestors().find_map(|above| self.at(above))
-    }
-
-    /// Where a path is in the mount that shows the most of its filesystem. For a bind mount, that is its source.
-    pub fn origin(&self, path: &Path) -> Option<PathBuf> {
-        let own = self.below(path)?;
-        let within = own.root.join(path.strip_prefix(&own.point).ok()?);
-        let showing =
-            self.iter().filter(|mount| mount.number == own.number && within.starts_with(&mount.root));
-        let widest = showing.min_by_key(|mount| mount.root.components().count())?;
-        Some(widest.point.join(within.strip_prefix(&widest.root).ok()?))
-    }
-
-    /// Whether two mounts cover the same file or directory. Below a directory that is itself a shared bind mount, the
-    /// kernel lists every mount under two paths.
-    pub fn is_same_place(&self, one: &Mount, other: &Mount) -> bool {
-        let place = |mount: &Mount| {
-            let parent = self.iter().find(|parent| parent.id == mount.parent)?;
-            Some((&parent.number, parent.root.join(mount.point.strip_prefix(&parent.point).ok()?)))
-        };
-        one.point == other.point || place(one).is_some_and(|found| Some(found) == place(other))
-    }
+/// The device whose file is bound at a mount.
+pub fn bound_device(mount: &Mount) -> Option<Device> {
+    let device: Device = mount.root.to_str()?.strip_prefix('/')?.parse().ok()?;
+    (mount.filesystem.ends_with("tmpfs") && mount.point != device.path()).then_some(device)
 }
 
 /// Makes a mount or a file appear at a second path.
@@ -189,21 +75,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn understands_mountinfo() {
+    fn a_bound_device_is_told_from_a_directory_of_that_name() {
         let table = Table::parse(
-            "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n\
-             2 1 8:1 /data /kubelet rw shared:1 - ext4 /dev/sda1 rw\n\
-             3 2 43:0 / /kubelet/a rw,noexec shared:2 master:1 - ext4 /dev/nbd0 rw,errors=remount-ro\n\
-             4 1 43:0 / /data/a rw - ext4 /dev/nbd0 rw\n\
-             5 1 43:32 /nbd1 /a rw - ext4 /dev/nbd1 ro\n\
-             6 1 0:5 /nbd2 /b\\040-\\040c ro - devtmpfs udev rw\n",
+            "5 1 43:32 /nbd1 /a rw - ext4 /dev/nbd1 ro\n\
+             6 1 0:5 /nbd2 /b ro - devtmpfs udev rw\n",
         );
-        let at = |path| table.at(Path::new(path)).unwrap();
-        assert!(at("/kubelet/a").has("noexec") && at("/kubelet/a").is_on("43:0"));
-        assert!(table.is_same_place(at("/kubelet/a"), at("/data/a")));
-        assert!(!table.is_same_place(at("/kubelet/a"), at("/a")));
-        assert_eq!(["/kubelet/a", "/a"].map(|path| at(path).has_stopped_writing()), [false, true]);
-        assert_eq!(["/a", "/b - c"].map(|path| at(path).bound_device()), [None, Some(Device(2))]);
-        assert_eq!(unescaped("a\\134b\\0409\\x"), "a\\b 9\\x");
+        assert_eq!(Vec::from_iter(table.iter().map(bound_device)), [None, Some(Device(2))]);
     }
 }

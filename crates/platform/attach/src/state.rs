@@ -78,7 +78,7 @@ pub(crate) async fn keep_recording(backend: Backend, monitor: Arc<Monitor>) {
 }
 
 impl Places {
-    /// A disk's state. `None` if an older version serves it, or if it has lost its process without having failed.
+    /// A disk's state. `None` if none is recorded yet, or if it has lost its process without having failed.
     pub fn state(&self, disk: &Attached) -> Option<State> {
         let json = fs::read(record_file(self, &disk.backend.volume)).ok()?;
         let record: Record = serde_json::from_slice(&json).ok()?;

@@ -93,6 +93,7 @@ impl Control {
         Some(v1::AttachRequest {
             gateway: self.profile.name.clone(),
             instance: core.instance().as_bytes().to_vec(),
+            // Managers of version 0.5.0 would take a gateway without these bits for an old one.
             knows_publications: true,
             knows_sources: true,
             knows_encryption: true,

@@ -246,6 +246,7 @@ impl Control {
             version: profile.version.clone(),
             machine: profile.machine.clone(),
             zone: profile.zone.clone(),
+            // Managers of version 0.5.0 would take a gateway without these bits for an old one.
             knows_limits: true,
             knows_publications: true,
             knows_groups: true,

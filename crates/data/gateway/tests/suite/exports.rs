@@ -30,7 +30,7 @@ fn location(address: &str) -> Location {
 fn core() -> Core {
     let mut core = Core::new(InstanceId([1; 16]), 1 << 20, Timing::default());
     core.open_snapshot(OF, location("here"), None, NOW);
-    core.on_session_up(NODE, NodeKind { knows_readers: true, ..NodeKind::default() }, NOW);
+    core.on_session_up(NODE, false, NOW);
     core
 }
 

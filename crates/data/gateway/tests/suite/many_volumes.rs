@@ -1,7 +1,7 @@
 //! What volumes cost each other in memory and work. The tests play three storage nodes.
 
 use bytes::Bytes;
-use quoin_gateway::core::{Attachment, Budget, ClientOperation, Core, NodeKind, Output, Ticket, VolumeSpec};
+use quoin_gateway::core::{Attachment, Budget, ClientOperation, Core, Output, Ticket, VolumeSpec};
 use quoin_replication::Timing;
 use quoin_replication::writer::VoterConfig;
 use quoin_types::{
@@ -42,7 +42,7 @@ impl Shard {
             syncs: 0,
         };
         for node in (1..=3).map(NodeId) {
-            shard.core.on_session_up(node, NodeKind::default(), shard.now);
+            shard.core.on_session_up(node, false, shard.now);
             shard.report(node, Vec::new());
         }
         (0..volumes).for_each(|volume| shard.attach(volume));
@@ -106,7 +106,7 @@ impl Shard {
                     lease_remainder: Duration::ZERO,
                     mixed: false,
                     shaken: false,
-                    version_bound: Some(Seq::ZERO),
+                    version_bound: Seq::ZERO,
                     damaged_sources: None,
                 });
                 self.send(node, Message::OpenReply(OpenReply { replica: open.replica, epoch, result }));

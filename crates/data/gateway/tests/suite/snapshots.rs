@@ -3,8 +3,8 @@
 mod freezes;
 
 use quoin_gateway::core::{
-    Attachment, ClientOperation, Core, GroupOrder, NodeKind, Output, Pause, Reply, SizedSnapshot,
-    StatusExtent, Ticket, View, ViewedVolume, VolumeSpec,
+    Attachment, ClientOperation, Core, GroupOrder, Output, Pause, Reply, SizedSnapshot, StatusExtent, Ticket,
+    View, ViewedVolume, VolumeSpec,
 };
 use quoin_nbd::freeze::Order;
 use quoin_replication::Timing;
@@ -91,7 +91,7 @@ impl Gateway {
         };
         gateway.core.attach(spec, attachment, NOW);
         for node in 1..=6 {
-            gateway.core.on_session_up(NodeId(node), NodeKind::default(), NOW);
+            gateway.core.on_session_up(NodeId(node), false, NOW);
         }
         gateway.settle();
         gateway
@@ -125,7 +125,7 @@ impl Gateway {
                             lease_remainder: Duration::ZERO,
                             mixed: false,
                             shaken: false,
-                            version_bound: Some(Seq::ZERO),
+                            version_bound: Seq::ZERO,
                             damaged_sources: None,
                         };
                         let (replica, epoch) = (open.replica, open.epoch);
@@ -328,7 +328,7 @@ fn a_disk_fault_is_reported_through_new_sessions_until_the_node_takes_it_back() 
     };
     say(&mut gateway, Some(DiskFault::WritesHang));
     gateway.core.on_session_down(NodeId(3), NOW);
-    gateway.core.on_session_up(NodeId(3), NodeKind::default(), NOW);
+    gateway.core.on_session_up(NodeId(3), false, NOW);
     gateway.settle();
     let packed = quoin_gateway::convert::attachment_report(&gateway.core.reports()[0]).packed();
     let unusual: Vec<_> = packed.replicas.iter().map(|copy| (copy.replica, copy.detail.as_str())).collect();

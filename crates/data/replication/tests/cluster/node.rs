@@ -216,7 +216,7 @@ impl Node {
             Ok(persist) => {
                 self.puller = None;
                 self.store.append(Record::Meta(persist));
-                let report = self.replica.report(now);
+                let report = self.replica.report(Seq::ZERO, now);
                 self.answer_when_durable(
                     session,
                     Message::OpenReply(OpenReply { replica, epoch, result: Ok(report) }),

@@ -209,7 +209,7 @@ impl Node {
             Ok(persist) => {
                 (self.puller, self.pull) = (None, None);
                 self.persist(Some(persist));
-                self.waiting.push((session, reply(Ok(self.replica.report(now)))));
+                self.waiting.push((session, reply(Ok(self.replica.report(Seq::ZERO, now)))));
             }
             Err(refusal) => out.push((session, reply(Err(refusal)))),
         }

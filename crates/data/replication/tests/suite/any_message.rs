@@ -153,7 +153,7 @@ proptest! {
                 }
             }
             replica.check_invariants();
-            let _ = (replica.report(at(0)), replica.state());
+            let _ = (replica.report(Seq::ZERO, at(0)), replica.state());
         }
     }
 }

@@ -111,24 +111,6 @@ fn extents_that_are_trimmed_or_shared_with_a_snapshot_need_space_again() {
     }
 }
 
-/// It ignores the flag that it does not know, and reports what is allocated, which a snapshot may share.
-#[test]
-fn the_answer_of_an_earlier_version_does_not_count() {
-    let links = &mut Sent::default();
-    let mut segment = running(links);
-    links.full = (0..3).map(NodeId).collect();
-    for result in
-        [Ok(vec![BlockRun { blocks: 1024 * 16, state: BlockState::Data }]), Err(Refusal::WrongState)]
-    {
-        questions(links);
-        write(&mut segment, links, 1, 0, 1);
-        let [question] = &questions(links)[..] else { panic!("one voter is asked") };
-        let reply = BlockStatusReply { id: question.id, replica: question.replica, result };
-        segment.on_block_status_reply(reply, at(3), links);
-        assert_eq!(completions(&mut segment), [Completion::Failed(Token(1), Failure::NoSpace)]);
-    }
-}
-
 #[test]
 fn another_voter_is_asked_if_one_does_not_answer() {
     let links = &mut Sent::default();

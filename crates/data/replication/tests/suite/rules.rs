@@ -501,7 +501,7 @@ fn a3_what_is_pulled_from_a_mixed_authority_stays_mixed() {
     let order = Resync { source_mixed: true, ..resync(2, 3, 6) };
     replica.begin_resync(session, &order).unwrap();
     assert_eq!(replica.finish_join(&order).meta.mixed, Some(Point { epoch: Epoch(1), seq: Seq(5) }));
-    assert!(replica.report(at(0)).mixed);
+    assert!(replica.report(Seq::ZERO, at(0)).mixed);
 }
 
 #[test]

@@ -5,8 +5,8 @@ use quoin_types::*;
 use quoin_wire::*;
 
 /// A replica that has reached write 5, and has extents with versions up to `bound`.
-fn at_five(mixed: bool, bound: Option<u64>) -> ReplicaReport {
-    ReplicaReport { mixed, version_bound: bound.map(Seq), ..report(&[(1, 1)], 5) }
+fn at_five(mixed: bool, bound: u64) -> ReplicaReport {
+    ReplicaReport { mixed, version_bound: Seq(bound), ..report(&[(1, 1)], 5) }
 }
 
 /// The replicas that were told to start the epoch, each with the number of seqs to skip.
@@ -29,7 +29,7 @@ fn first_write(links: &Sent) -> Option<Seq> {
 fn a6_writes_are_numbered_above_the_versions_of_a_mixed_authority() {
     let links = &mut Sent::default();
     let mut segment = opening(links, 2, 1 << 20);
-    opened(&mut segment, links, 2, 0, at_five(true, Some(40)));
+    opened(&mut segment, links, 2, 0, at_five(true, 40));
     opened(&mut segment, links, 2, 1, report(&[(1, 1)], 3));
     segment.tick(at(200), links);
     segment.on_resync_report(&resynced(1, 2, ResyncState::Complete), at(200), links);
@@ -44,24 +44,8 @@ fn a6_writes_are_numbered_above_the_versions_of_a_mixed_authority() {
 #[test]
 fn a6_versions_that_an_older_release_has_left_ahead_are_skipped_by_the_next_attach() {
     let links = &mut Sent::default();
-    let mut segment = running(links, 2, &at_five(false, Some(40)), 1 << 20);
+    let mut segment = running(links, 2, &at_five(false, 40), 1 << 20);
     assert_eq!(starts(links), [(0, 35), (1, 35), (2, 35)]);
     write_zeros(&mut segment, links, 1);
     assert_eq!(first_write(links), Some(Seq(41)));
-}
-
-#[test]
-fn a6_an_older_node_is_never_told_to_skip() {
-    for (order, expected, pulls) in
-        [([None, Some(40), Some(40)], [0; 3].as_slice(), 0), ([Some(40), Some(40), None], &[35; 2], 1)]
-    {
-        let links = &mut Sent::default();
-        let mut segment = opening(links, 2, 1 << 20);
-        (0..)
-            .zip(order)
-            .for_each(|(replica, bound)| opened(&mut segment, links, 2, replica, at_five(false, bound)));
-        (0..2).for_each(|replica| started(&mut segment, links, 2, replica));
-        assert_eq!(Vec::from_iter(starts(links).into_iter().map(|(_, skips)| skips)), expected);
-        assert_eq!(links.resyncs().len(), pulls);
-    }
 }

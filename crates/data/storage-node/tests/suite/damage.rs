@@ -149,20 +149,20 @@ impl Test {
         Some(snapshot)
     }
 
-    /// The first byte of an extent as a peer gets it.
-    fn fetched(&mut self, view: Option<SnapshotId>, extent: u32) -> Result<u8, Refusal> {
+    /// The first byte of an extent as a peer gets it, or the mask of the blocks that it does not get.
+    fn fetched(&mut self, view: Option<SnapshotId>, extent: u32) -> Result<u8, u16> {
         let peer = self.rig.node.on_session(Speaker::Peer(NodeId(2)));
         let (epoch, extent) = (EPOCH, ExtentIndex(extent));
         let fetch = Fetch {
             header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(0) },
             extent,
             view,
-            knows_loss: false,
         };
         self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
         self.rig.pump();
         let Some(Message::FetchReply(reply)) = self.rig.sent.pop() else { panic!("no answer") };
-        reply.result.map(|fetched| fetched.data[0])
+        let fetched = reply.result.unwrap();
+        if fetched.loss.is_some() { Err(fetched.loss.blocks) } else { Ok(fetched.data[0]) }
     }
 
     /// Lets time pass, and returns what the node then tells its gateway about its disk.
@@ -331,25 +331,23 @@ fn a_source_without_a_good_copy_is_named_in_the_next_report() {
 }
 
 #[test]
-fn a_write_onto_a_damaged_entry_is_refused_and_the_node_goes_on() {
+fn l1_a_write_onto_a_damaged_entry_is_taken_and_the_other_blocks_are_lost() {
     let mut test = Test::new(OFF);
     test.write(0, 16, 7);
     test.rot_entry(0);
     test.rig.sent.clear();
     test.write(3, 1, 8);
-    let refused = test.rig.sent.iter().any(
-        |message| matches!(message, Message::Refused(refused) if refused.reason == Refusal::Disk && refused.seq == Seq(2)),
-    );
-    assert!(refused, "{:?}", test.rig.sent);
+    assert!(!test.rig.sent.iter().any(|message| matches!(message, Message::Refused(_))));
+    assert_eq!(test.fetched(None, 0), Err(!(1 << 3)));
     assert_eq!(test.damage(), (1, 1, 0));
-    // The gateway orders a resync. Known damaged extents are pulled even if the peer does not list them.
+    // A resync pulls the extents that are known to be damaged, even if the peer does not list them.
     let source = Source { node: NodeId(2), address: "peer:1".into(), replica: PEER };
     test.rig.open(EPOCH);
     test.rig.say(Message::Resync(Resync {
         replica: ID,
         epoch: EPOCH,
         mode: ResyncMode::Round,
-        common: Point { epoch: EPOCH, seq: Seq(1) },
+        common: Point { epoch: EPOCH, seq: Seq(2) },
         history: start(ID, EPOCH).history,
         join_at: Seq(3),
         source_mixed: false,
@@ -532,7 +530,7 @@ fn r3_damage_that_only_snapshots_keep_is_reported_and_replaced() {
     assert_eq!((test.damage(), test.rig.node.damaged_volumes()), ((1, 1, 0), [(1, 1)].into()));
     let told = test.told().expect("the gateway gets a report");
     assert_eq!((told.snapshot, told.extent, told.version), (newer, ExtentIndex(0), Some(Seq(1))));
-    // An older gateway leaves the snapshot out.
+    // An order without the snapshot is about the present state.
     test.order(0, Some(1));
     assert_eq!(test.fetch(), None);
     test.order_in(newer, 0, Some(1));
@@ -548,7 +546,7 @@ fn r3_another_version_does_not_mend_a_snapshot() {
     let (mut test, [_, newer]) = with_damaged_snapshots();
     test.order_in(newer, 0, Some(1));
     test.give(0, 4, [8; 16]);
-    assert_eq!((test.damage(), test.fetched(newer, 0)), ((1, 1, 0), Err(Refusal::Disk)));
+    assert_eq!((test.damage(), test.fetched(newer, 0)), ((1, 1, 0), Err(1 << 3)));
 }
 
 #[test]
@@ -574,7 +572,7 @@ fn damage_that_a_snapshot_shares_is_repaired_in_the_present_state() {
     test.write(0, 16, 7);
     test.rot_block(0, 3);
     let snapshot = test.snapshot(10);
-    assert_eq!(test.fetched(snapshot, 0), Err(Refusal::Disk));
+    assert_eq!(test.fetched(snapshot, 0), Err(1 << 3));
     (0..3).for_each(|_| test.tick());
     assert_eq!((test.told().map(|told| told.snapshot), test.damage()), (Some(None), (1, 1, 0)));
     test.order(0, Some(1));

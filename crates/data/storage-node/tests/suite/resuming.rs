@@ -185,7 +185,6 @@ impl Test {
                 header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after },
                 extent,
                 view,
-                knows_loss: false,
             };
             self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
             self.rig.pump();

@@ -124,7 +124,6 @@ fn n4_a_peer_sees_a_snapshot_as_it_was() {
             header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(3) },
             extent,
             view,
-            knows_loss: false,
         };
         Message::Fetch(fetch)
     };

@@ -171,7 +171,6 @@ fn a_peer_is_served_without_a_wait() {
             header: PullHeader { replica, epoch, last_epoch, allow_mixed, after },
             extent: ExtentIndex(500),
             view,
-            knows_loss: false,
         };
         let answer = test.ask_cold(Message::Fetch(fetch));
         let Some(Message::FetchReply(reply)) = answer else { panic!("{answer:?}") };
@@ -190,7 +189,6 @@ fn nothing_is_read_for_a_refused_read_or_fetch() {
         header: PullHeader { replica, epoch, last_epoch: EPOCH, allow_mixed: false, after },
         extent,
         view,
-        knows_loss: false,
     };
     let answer = test.ask_cold(Message::Fetch(fetch));
     assert!(matches!(answer, Some(Message::FetchReply(FetchReply { result: Err(_), .. }))));

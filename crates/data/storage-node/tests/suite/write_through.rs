@@ -160,7 +160,7 @@ fn a_batch_is_reported_although_the_change_that_it_made_way_for_has_failed() {
     assert_eq!(heard(&mut node).0, [(1, 0)]);
 }
 
-/// An older gateway names no replicas.
+/// One that names no replicas is for all.
 #[test]
 fn a_sync_is_for_the_earlier_writes_to_the_replicas_that_it_names() {
     let (mut node, session) = with_replica();

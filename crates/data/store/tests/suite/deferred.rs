@@ -3,7 +3,7 @@
 use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
-use quoin_store::{DiskFormat, Engine, Error, Lsn, Options, Scrub, View};
+use quoin_store::{Engine, Error, Lsn, Options, Scrub, View};
 use quoin_types::random::Random;
 use quoin_types::{BootId, ExtentIndex, ReplicaId, Seq, SnapshotId};
 use std::collections::BTreeMap;
@@ -16,11 +16,10 @@ const SMALL_JOURNAL: u64 = 256 << 10;
 const SMALL_LIMIT: u64 = SMALL_JOURNAL / 32 / 100;
 
 /// A disk with a replica of so many chunks.
-fn open_with(dir: Arc<dyn Dir>, format_of_disk: DiskFormat, chunks: u64, journal_bytes: u64) -> Engine {
+fn open_with(dir: Arc<dyn Dir>, chunks: u64, journal_bytes: u64) -> Engine {
     format(&*dir, 16_384);
     let options = Options { journal_file_bytes: journal_bytes / 4, ..options() };
     let mut engine = Engine::open(dir, Some(CLUSTER), BootId([1; 16]), options).unwrap().0;
-    engine.raise_format(format_of_disk);
     engine.create_replica(ONE, chunks * CHUNK * EXTENT, Bytes::new()).unwrap();
     checkpoint(&mut engine);
     engine
@@ -56,10 +55,10 @@ fn listed(dir: &MemDir) -> u64 {
 }
 
 /// The requests for the map for each scattered write, with half as many writes in a checkpoint as there are chunks.
-fn map_writes_for_each(format: DiskFormat, journal_bytes: u64) -> f64 {
+fn map_writes_for_each(journal_bytes: u64) -> f64 {
     const WRITES: u64 = 4096;
     let (dir, mut random) = (WatchedDir::default(), Random::new(1));
-    let mut engine = open_with(Arc::new(dir.clone()), format, 64, journal_bytes);
+    let mut engine = open_with(Arc::new(dir.clone()), 64, journal_bytes);
     for _ in 0..WRITES / 32 {
         (0..32).for_each(|_| _ = write_to(&mut engine, random.below(64 * CHUNK)));
         checkpoint(&mut engine);
@@ -69,16 +68,15 @@ fn map_writes_for_each(format: DiskFormat, journal_bytes: u64) -> f64 {
 
 #[test]
 fn scattered_writes_share_the_writes_of_their_map() {
-    let costs = [(DiskFormat::V2, 4 << 20), (DiskFormat::V3, 4 << 20), (DiskFormat::V3, 512 << 10)]
-        .map(|(format, journal_bytes)| map_writes_for_each(format, journal_bytes));
-    assert!(costs[0] > 0.7 && costs[1] < 0.1, "{costs:?}");
-    assert!(costs[2] < 0.25, "with room for 2.5 entries of each chunk, about five share a write: {costs:?}");
+    let costs = [4 << 20, 512 << 10].map(map_writes_for_each);
+    assert!(costs[0] < 0.1, "{costs:?}");
+    assert!(costs[1] < 0.25, "with room for 2.5 entries of each chunk, about five share a write: {costs:?}");
 }
 
 #[test]
 fn close_entries_of_a_pass_are_stored_in_one_call() {
     let dir = FaultyDir::new(MemDir::new());
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 1, 8 << 20);
+    let mut engine = open_with(Arc::new(dir.clone()), 1, 8 << 20);
     write_each(&mut engine, 0..100, 1);
     sync(&mut engine);
     dir.inject(Fault { after: 1, ..fault(Operation::Write, "map.", Effect::InputOutput) });
@@ -95,7 +93,7 @@ fn close_entries_of_a_pass_are_stored_in_one_call() {
 fn new_chunks_are_written_step_by_step() {
     for has_snapshot in [false, true] {
         let dir = WatchedDir::default();
-        let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V2, 256, 8 << 20);
+        let mut engine = open_with(Arc::new(dir.clone()), 256, 8 << 20);
         if has_snapshot {
             engine.create_snapshot(ONE, SnapshotId(1), Seq(1)).unwrap();
         }
@@ -114,7 +112,7 @@ fn new_chunks_are_written_step_by_step() {
 #[test]
 fn only_so_many_entries_wait_and_not_for_ever() {
     let dir = MemDir::new();
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 32, SMALL_JOURNAL);
+    let mut engine = open_with(Arc::new(dir.clone()), 32, SMALL_JOURNAL);
     (0..256).for_each(|number| _ = write_to(&mut engine, number % 32 * CHUNK + number));
     checkpoint_all(&mut engine);
     assert!((SMALL_LIMIT / 2..=SMALL_LIMIT).contains(&listed(&dir)), "{}", listed(&dir));
@@ -125,26 +123,10 @@ fn only_so_many_entries_wait_and_not_for_ever() {
     assert_eq!(listed(&dir), 0);
 }
 
-/// E8: the previous release must find everything in the maps and the journal.
-#[test]
-fn nothing_is_deferred_in_the_old_format() {
-    let dir = MemDir::new();
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V2, 4, SMALL_JOURNAL);
-    write_to(&mut engine, 0);
-    checkpoint(&mut engine);
-    assert_eq!(listed(&dir), 0);
-    upgrade(&mut engine);
-    write_to(&mut engine, CHUNK);
-    write_to(&mut engine, 2 * CHUNK);
-    checkpoint(&mut engine);
-    assert!(listed(&dir) > 0);
-}
-
 #[test]
 fn nothing_is_deferred_until_checkpoints_have_room_for_it() {
     let memory = MemDir::new();
     let dir = FaultyDir::new(memory.clone());
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V2, 128, 8 << 20);
     let full = || {
         let (name_prefix, effect) = ("checkpoint.".to_owned(), Effect::NoSpace);
         dir.inject(Fault { operation: Operation::Allocate, name_prefix, after: 0, times: u64::MAX, effect });
@@ -154,7 +136,7 @@ fn nothing_is_deferred_until_checkpoints_have_room_for_it() {
         checkpoint_all(engine);
     };
     full();
-    upgrade(&mut engine);
+    let mut engine = open_with(Arc::new(dir.clone()), 128, 8 << 20);
     write_everywhere(&mut engine);
     assert_eq!(listed(&memory), 0);
     dir.heal();
@@ -168,7 +150,7 @@ fn nothing_is_deferred_until_checkpoints_have_room_for_it() {
 #[test]
 fn on_a_full_filesystem_a_checkpoint_may_use_the_room_of_deferred_entries() {
     let dir = FaultyDir::new(MemDir::new());
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 1, 8 << 20);
+    let mut engine = open_with(Arc::new(dir.clone()), 1, 8 << 20);
     let (name_prefix, effect) = ("checkpoint.".to_owned(), Effect::NoSpace);
     dir.inject(Fault { operation: Operation::Allocate, name_prefix, after: 0, times: u64::MAX, effect });
     for id in 2..130 {
@@ -180,7 +162,7 @@ fn on_a_full_filesystem_a_checkpoint_may_use_the_room_of_deferred_entries() {
 #[test]
 fn a_lower_limit_does_not_store_the_excess_at_once() {
     let dir = MemDir::new();
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 256, 8 << 20);
+    let mut engine = open_with(Arc::new(dir.clone()), 256, 8 << 20);
     (0..1024).for_each(|number| _ = write_to(&mut engine, number % 256 * CHUNK + number / 256));
     checkpoint_all(&mut engine);
     let (dir, mut engine) = restart(&dir);
@@ -192,7 +174,7 @@ fn a_lower_limit_does_not_store_the_excess_at_once() {
 /// A disk with one extent in each of four chunks. The first of them is in its map, the others in the checkpoint.
 fn with_four_entries() -> (MemDir, Engine) {
     let dir = MemDir::new();
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 4, SMALL_JOURNAL);
+    let mut engine = open_with(Arc::new(dir.clone()), 4, SMALL_JOURNAL);
     (0..4).for_each(|chunk| _ = write_to(&mut engine, chunk * CHUNK));
     checkpoint(&mut engine);
     engine.put_meta(ONE, Bytes::new(), None).unwrap();
@@ -241,7 +223,7 @@ fn a_rotten_entry_in_the_checkpoint_is_not_served() {
 #[test]
 fn zeroing_that_a_crashed_process_has_stored_is_flushed() {
     let dir = MemDir::new();
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 1, SMALL_JOURNAL);
+    let mut engine = open_with(Arc::new(dir.clone()), 1, SMALL_JOURNAL);
     (0..16).for_each(|extent| _ = write_to(&mut engine, extent));
     checkpoint(&mut engine);
     engine.zero(ONE, Seq(17), 0, 16 * EXTENT).unwrap();
@@ -256,7 +238,7 @@ fn zeroing_that_a_crashed_process_has_stored_is_flushed() {
 #[test]
 fn a_checkpoint_may_begin_during_a_job_that_stores_entries() {
     let dir = MemDir::new();
-    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 1, SMALL_JOURNAL);
+    let mut engine = open_with(Arc::new(dir.clone()), 1, SMALL_JOURNAL);
     (0..16).for_each(|extent| _ = write_to(&mut engine, extent));
     checkpoint(&mut engine);
     (16..31).for_each(|extent| _ = write_to(&mut engine, extent));
@@ -289,7 +271,7 @@ fn every_loss_of_power_finds_the_content_after_some_record() {
     const CHUNKS: u64 = 12;
     for seed in 0..2 {
         let (dir, mut random) = (MemDir::new(), Random::new(seed));
-        let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, CHUNKS, SMALL_JOURNAL);
+        let mut engine = open_with(Arc::new(dir.clone()), CHUNKS, SMALL_JOURNAL);
         let (mut losses, mut content) = (Losses::of(&dir, seed << 32), Content::new());
         let mut history = BTreeMap::from([(Lsn(0), Content::new())]);
         for round in 0..12 {
@@ -336,7 +318,7 @@ fn a_long_checkpoint_counts_only_as_a_whole() {
     for failing in 0..3 {
         let memory = MemDir::new();
         let dir = FaultyDir::new(memory.clone());
-        let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 256, 64 << 20);
+        let mut engine = open_with(Arc::new(dir.clone()), 256, 64 << 20);
         (0..ENTRIES).for_each(|number| _ = write_to(&mut engine, number % 256 * CHUNK + number / 256));
         checkpoint_all(&mut engine);
         write_to(&mut engine, 100);

@@ -2,18 +2,11 @@
 
 use crate::common::*;
 use quoin_disk::MemDir;
-use quoin_store::{DiskFormat, Engine, Error, ExtentContent, ExtentOutcome, View};
+use quoin_store::{Engine, Error, ExtentContent, ExtentOutcome, View};
 use quoin_types::extent::Loss;
 use quoin_types::{ExtentIndex, Seq};
 
 const FIRST: ExtentIndex = ExtentIndex(0);
-
-fn disk_that_records_losses() -> (MemDir, Engine) {
-    let (dir, mut engine) = disk(8);
-    engine.raise_format(DiskFormat::V5);
-    apply(&mut engine);
-    (dir, engine)
-}
 
 /// A peer's extent of sevens, without its third block.
 fn incomplete() -> ExtentContent {
@@ -23,15 +16,8 @@ fn incomplete() -> ExtentContent {
 }
 
 #[test]
-fn e8_a_disk_in_an_older_format_records_no_loss() {
-    let (_, mut engine) = disk(8);
-    assert!(matches!(engine.put_extent(ONE, incomplete(), 0), Err(Error::Corrupt { .. })));
-    assert!(matches!(engine.distrust(ONE, View::Live, FIRST), Err(Error::Corrupt { .. })));
-}
-
-#[test]
 fn a_lost_block_outlasts_restarts_and_snapshots_until_it_is_overwritten() {
-    let (dir, mut engine) = disk_that_records_losses();
+    let (dir, mut engine) = disk(8);
     // Its slot has the right data, which must not count.
     write(&mut engine, ONE, 1, 0, &[7; 16]).unwrap();
     engine.put_extent(ONE, incomplete(), 0).unwrap();
@@ -51,7 +37,7 @@ fn a_lost_block_outlasts_restarts_and_snapshots_until_it_is_overwritten() {
 
 #[test]
 fn a_peer_gets_the_blocks_that_are_left() {
-    let (dir, mut engine) = disk_that_records_losses();
+    let (dir, mut engine) = disk(8);
     write(&mut engine, ONE, 1, 0, &[7, 7, 5, 7]).unwrap();
     checkpoint_into_maps(&mut engine);
     damage(&dir, "data", find(&dir, 5) + 9);
@@ -65,7 +51,7 @@ fn a_peer_gets_the_blocks_that_are_left() {
 
 #[test]
 fn a_write_to_an_extent_with_a_damaged_entry_leaves_only_its_other_blocks_lost() {
-    let (dir, mut engine) = disk_that_records_losses();
+    let (dir, mut engine) = disk(8);
     write(&mut engine, ONE, 1, 0, &[1; 20]).unwrap();
     checkpoint_into_maps(&mut engine);
     damage(&dir, "map.1", 4096 + 20);

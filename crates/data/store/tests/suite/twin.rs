@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestRunner};
 use quoin_disk::{Dir, MemDir};
 use quoin_store::{
-    ApplyJob, CheckpointJob, DiskFormat, Engine, ExtentOutcome, Lsn, ReadOutcome, ReadPlan, SyncJob, View,
+    ApplyJob, CheckpointJob, Engine, ExtentOutcome, Lsn, ReadOutcome, ReadPlan, SyncJob, View,
 };
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,6 @@ enum Op {
     DeleteSnapshot { id: u64, snapshot: u64 },
     Fold,
     Survey,
-    RaiseFormat,
     Shutdown,
     ProcessCrash,
     PowerLoss { seed: u64 },
@@ -79,7 +78,6 @@ fn ops() -> impl Strategy<Value = Op> {
         2 => (id.clone(), 1..5u64).prop_map(|(id, snapshot)| Op::DeleteSnapshot { id, snapshot }),
         4 => Just(Op::Fold),
         6 => Just(Op::Survey),
-        1 => Just(Op::RaiseFormat),
         3 => Just(Op::FinishRead),
         2 => (id, 0..6u32).prop_map(|(id, extent)| Op::ReadExtent { id, extent }),
         1 => Just(Op::Shutdown),
@@ -311,7 +309,6 @@ impl World {
                     self.record(Lsn(self.last().0 + 1));
                 }
             }
-            Op::RaiseFormat => self.engine.raise_format(DiskFormat::V3),
             Op::Shutdown => self.shutdown(),
             Op::ProcessCrash => {
                 let image = self.dir.process_crash();
@@ -646,7 +643,7 @@ fn observe_view(engine: &mut Engine, id: ReplicaId, view: View) -> (Vec<u64>, Ve
 }
 
 /// Runs half of the cases: two tests keep two processors busy.
-fn compare(half: u64, format: DiskFormat, ops: impl Strategy<Value = Op>) {
+fn compare(half: u64, ops: impl Strategy<Value = Op>) {
     let config = ProptestConfig::default();
     // With the same seed, both halves would run the same cases.
     let rng_seed = match config.rng_seed {
@@ -659,8 +656,6 @@ fn compare(half: u64, format: DiskFormat, ops: impl Strategy<Value = Op>) {
         ProptestConfig { cases, rng_seed, failure_persistence: None, max_shrink_iters: 2000, ..config };
     let run = |ops: Vec<Op>| {
         let mut world = World::new();
-        world.engine.raise_format(format);
-        apply(&mut world.engine);
         world.run(&Op::Create { id: 1 });
         for op in ops {
             world.run(&op);
@@ -676,10 +671,10 @@ fn compare(half: u64, format: DiskFormat, ops: impl Strategy<Value = Op>) {
 
 #[test]
 fn the_engine_behaves_like_its_twin() {
-    compare(0, DiskFormat::V2, ops());
+    compare(0, ops());
 }
 
 #[test]
 fn the_engine_behaves_like_its_twin_while_entries_borrow() {
-    compare(1, DiskFormat::V3, borrowing_ops());
+    compare(1, borrowing_ops());
 }

@@ -14,8 +14,7 @@ pub async fn states() -> Result<BTreeMap<String, State>, RequestError> {
 
 /// Attaches a volume.
 pub async fn attach(options: &Options) -> Result<Device, RequestError> {
-    let request = if options.opaque { Request::AttachOpaque } else { Request::Attach };
-    call(request(options.clone())).await
+    call(Request::Attach(options.clone())).await
 }
 
 /// Returns a device's state. The daemon takes the device over if no process serves it.

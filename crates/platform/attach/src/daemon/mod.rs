@@ -42,12 +42,19 @@ pub struct Config {
 #[serde(rename_all = "snake_case")]
 enum Request {
     States,
+    // Commands of version 0.5.0 use the second name for opaque disks.
+    #[serde(alias = "attach_opaque")]
     Attach(Options),
-    // An older daemon must refuse this, and would ignore a mere field.
-    AttachOpaque(Options),
-    TakeOver { backend: String },
-    Fail { backend: String },
-    Detach { backend: String, force: bool },
+    TakeOver {
+        backend: String,
+    },
+    Fail {
+        backend: String,
+    },
+    Detach {
+        backend: String,
+        force: bool,
+    },
 }
 
 /// Why a request to the daemon failed.
@@ -120,5 +127,16 @@ mod tests {
             let request: Request = serde_json::from_str(line).unwrap();
             assert_eq!(serde_json::to_string(&request).unwrap(), line);
         }
+    }
+
+    #[test]
+    fn an_opaque_disk_of_version_0_5_0_is_understood() {
+        let line = concat!(
+            r#"{"attach_opaque":{"volume":"v","gateway":"g:1","device":3,"connections":null,"read_only":false,"#,
+            r#""block_bytes":512,"timeout":{"secs":30,"nanos":0},"dead_timeout":{"secs":600,"nanos":0},"#,
+            r#""opaque":true}}"#
+        );
+        let request: Request = serde_json::from_str(line).unwrap();
+        assert_eq!(serde_json::to_string(&request).unwrap(), line.replace("attach_opaque", "attach"));
     }
 }

@@ -141,9 +141,7 @@ impl Daemon {
         let stream = &mut stream;
         match receive(stream).await {
             Ok(Request::States) => send(stream, &Ok::<_, RequestError>(self.states())).await,
-            Ok(Request::Attach(options) | Request::AttachOpaque(options)) => {
-                send(stream, &self.attach(options).await).await
-            }
+            Ok(Request::Attach(options)) => send(stream, &self.attach(options).await).await,
             Ok(Request::TakeOver { backend }) => send(stream, &self.take_over(&backend).await).await,
             Ok(Request::Fail { backend }) => {
                 self.fail(&backend);

@@ -10,7 +10,7 @@ mod offer;
 pub use offer::offer;
 
 use crate::device::{Attached, Device, Places};
-use crate::mounts::Table;
+use crate::mounts::{Table, bound_device};
 use rustix::fs::{OFlags, major, minor};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -116,7 +116,7 @@ fn thaw(directory: &File, record: &File) -> io::Result<bool> {
 /// Where a device's filesystem is mounted for writing, oldest first. If the device itself has been handed to a pod,
 /// whatever is on it belongs to that pod.
 fn freezable(table: &Table, device: Device, number: &str) -> Vec<PathBuf> {
-    if table.iter().any(|mount| mount.bound_device() == Some(device)) {
+    if table.iter().any(|mount| bound_device(mount) == Some(device)) {
         return Vec::new();
     }
     table

@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// The pause after a gateway has declined. An older one asks the managers for such a volume each time.
+/// The pause after a gateway has declined.
 const RETRY_DECLINED: Duration = Duration::from_secs(30);
 /// An offer sends nothing unless it is asked. Without the kernel's probes, it would never learn that the gateway has
 /// dropped it while the network was down.

@@ -6,7 +6,7 @@
 use crate::node::{Node, cannot};
 use crate::{Claim, required};
 use quoin_attach::device::Attached;
-use quoin_attach::mounts::{Mount, Table};
+use quoin_attach::mounts::{Mount, Table, bound_device};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use tonic::{Result, Status};
@@ -43,7 +43,7 @@ impl Disk {
     }
 
     fn owns(&self, mount: &Mount) -> bool {
-        mount.is_on(&self.number) || mount.bound_device() == Some(self.attached.device)
+        mount.is_on(&self.number) || bound_device(mount) == Some(self.attached.device)
     }
 
     /// All its mounts, oldest first.

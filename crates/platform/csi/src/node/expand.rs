@@ -5,6 +5,7 @@ use crate::node::{self, Node, block_on, failed, with_retries, with_timeout};
 use crate::v1::*;
 use crate::{Access, Claim, VolumeHandle, required};
 use quoin_attach::State;
+use quoin_attach::mounts::bound_device;
 use tonic::{Result, Status};
 
 pub(super) fn expand(node: &Node, request: &NodeExpandVolumeRequest) -> Result<NodeExpandVolumeResponse> {
@@ -26,7 +27,7 @@ pub(super) fn expand(node: &Node, request: &NodeExpandVolumeRequest) -> Result<N
             _ => Err(Status::unavailable(format!("{device} still has {now_bytes} of {size_bytes} bytes"))),
         }
     })?;
-    if mount.bound_device().is_none() {
+    if bound_device(mount).is_none() {
         let writable = disk.mounts().find(|mount| mount.has("rw")).ok_or_else(|| {
             Status::failed_precondition(
                 "the filesystem is read-only; it grows when it is next staged for writing",

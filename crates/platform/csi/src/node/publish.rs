@@ -7,7 +7,7 @@ use crate::node::{self, Node, failed, with_retries};
 use crate::v1::volume_capability::access_mode::Mode;
 use crate::v1::*;
 use crate::{Access, Claim, required};
-use quoin_attach::mounts::{self, Mount};
+use quoin_attach::mounts::{self, Mount, bound_device};
 use quoin_attach::{Error, State};
 use tonic::{Result, Status};
 
@@ -39,7 +39,7 @@ pub(super) fn publish(node: &Node, request: &NodePublishVolumeRequest) -> Result
     }
     stage::clear_point(node, target)?;
     disk::require_vacant(node, target)?;
-    if let Some(device) = staged.bound_device() {
+    if let Some(device) = bound_device(staged) {
         // A read-only mount does not prevent writes to a device file in it.
         device.set_read_only(read_only).map_err(failed)?;
     }

@@ -6,7 +6,7 @@ use crate::{Access, HoldHandle};
 use quoin_api::v1::{Content, Volume};
 use quoin_attach::Origin;
 use quoin_attach::filesystem::{self, Content as Found, Kind, Plan};
-use quoin_attach::mounts::Mount;
+use quoin_attach::mounts::{Mount, bound_device};
 use tonic::{Result, Status};
 
 /// Options that each mount has for itself, with their opposites. The others cannot be compared with `mountinfo`, where
@@ -51,7 +51,7 @@ pub(super) fn is_read_only(access: &Access) -> bool {
 
 /// How a mount differs from the request, in words that complete "it is mounted …".
 pub(super) fn difference(mount: &Mount, access: &Access, read_only: bool) -> Option<String> {
-    match (&access.mount, mount.bound_device()) {
+    match (&access.mount, bound_device(mount)) {
         (Some(_), Some(_)) => Some("as a block device".to_owned()),
         (None, None) => Some("as a filesystem".to_owned()),
         (Some(wanted), None) if !wanted.filesystem.is_empty() && !suits_any_class(&mount.filesystem) => {
@@ -141,7 +141,7 @@ pub(super) fn volumes_max(memory_bytes: u64) -> u32 {
 mod tests {
     use super::*;
     use quoin_api::v1::{Attachment, Publication};
-    use quoin_attach::mounts::Table;
+    use quoin_attach::mounts::{Table, bound_device};
 
     #[test]
     fn only_new_and_unfinished_volumes_are_formatted() {

@@ -9,7 +9,7 @@ use quoin_api::v1::{Content, SetContentRequest, Volume};
 use quoin_attach::device::Attached;
 use quoin_attach::filesystem::{self, Plan};
 use quoin_attach::freeze::Target;
-use quoin_attach::mounts::{self, Mount};
+use quoin_attach::mounts::{self, Mount, bound_device};
 use quoin_attach::{Options, Readahead, State, TIMEOUT_DEFAULT, Tools, daemon};
 use std::path::Path;
 use tonic::{Code, Result, Status};
@@ -58,7 +58,7 @@ pub(super) fn unstage(node: &Node, request: &NodeUnstageVolumeRequest) -> Result
 /// Removes a mount point that no volume uses. A device that was detached by hand leaves its file bound there.
 pub(super) fn clear_point(node: &Node, path: &Path) -> Result<()> {
     while let Some(mount) = disk::table(node)?.at(path) {
-        if mount.bound_device().is_none_or(|device| node.places.backend(device).is_some()) {
+        if bound_device(mount).is_none_or(|device| node.places.backend(device).is_some()) {
             return Ok(());
         }
         mounts::unmount(path, true).map_err(failed)?;
@@ -80,7 +80,7 @@ pub(super) fn remove(disk: &Disk, path: Option<&Path>, is_stale: bool) -> Result
         // If this fails, unmounting or detaching says what is in the way.
         let _thawed = Target::from(attached).keep_thawed();
         mounts::unmount(&mount.point, is_lazy).map_err(failed)?;
-        if mount.bound_device().is_some() {
+        if bound_device(mount).is_some() {
             disk::remove_point(&mount.point)?;
         }
     }

@@ -6,7 +6,7 @@ use crate::v1::volume_usage::Unit;
 use crate::v1::*;
 use crate::{Claim, VolumeHandle, required};
 use quoin_api::v1::{FilesystemUsage, ReportFilesystemRequest};
-use quoin_attach::mounts::Mount;
+use quoin_attach::mounts::{Mount, bound_device};
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ async fn report(node: Arc<Node>, handle: VolumeHandle, usage: FilesystemUsage) {
 
 /// Whether a filesystem has stopped writing after an error.
 pub(super) fn has_stopped(node: &Node, handle: &Claim, disk: &Disk) -> bool {
-    let Some(mount) = disk.mounts().find(|mount| mount.bound_device().is_none()) else { return false };
+    let Some(mount) = disk.mounts().find(|mount| bound_device(mount).is_none()) else { return false };
     // XFS does not show this in `mountinfo`, nor does ext4 in some kernels. Both then refuse to look up any attribute.
     let point = mount.point.clone();
     let refuses = move || rustix::fs::getxattr(&point, "user.quoin", &mut [0_u8; 0]) == Err(Errno::IO);
@@ -72,7 +72,7 @@ async fn query<T: Send + 'static>(
 
 fn measure(node: &Node, handle: &Claim, path: &str) -> Result<Vec<VolumeUsage>> {
     let (disk, mount) = Disk::at_volume_path(node, handle, path)?;
-    if mount.bound_device().is_some() {
+    if bound_device(mount).is_some() {
         return Ok(vec![usage(Unit::Bytes, [disk.attached.size_bytes, 0, 0])]);
     }
     let found =

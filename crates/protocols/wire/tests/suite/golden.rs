@@ -66,24 +66,19 @@ fn a_write_of_zeros() {
     }
 }
 
-/// Older storage nodes know neither writes of zeros nor readers. They greet with a shorter frame, and are not sent any.
 #[test]
-fn a_greeting_of_an_older_version() {
-    let mut bytes = BytesMut::from(&unhex(include_str!("golden/hello-reply-old.hex"))[..]);
-    let reply = HelloReply {
-        node: NodeId(0x0102),
-        disk: DiskId([3; 16]),
-        session: SessionId(4),
-        boot: BootId([5; 16]),
-        knows_write_zeros: false,
-        knows_readers: false,
-    };
-    assert_eq!(Decoder::default().next(&mut bytes), Ok(Some(Message::HelloReply(reply))));
-    let reply = HelloReply { knows_write_zeros: true, ..reply };
-    let mut bytes = BytesMut::from(&unhex(include_str!("golden/hello-reply.hex"))[..]);
-    assert_eq!(Decoder::default().next(&mut bytes), Ok(Some(Message::HelloReply(reply))));
-    let reply = HelloReply { knows_readers: true, ..reply };
-    expect(&Message::HelloReply(reply), include_str!("golden/hello-reply-readers.hex"), 0);
+fn a_greeting() {
+    let (node, session) = (NodeId(0x0102), SessionId(4));
+    let reply = HelloReply { node, disk: DiskId([3; 16]), session, boot: BootId([5; 16]) };
+    expect(&Message::HelloReply(reply), include_str!("golden/hello-reply.hex"), 0);
+}
+
+/// Its answer could have lost blocks, which that version does not know.
+#[test]
+fn a_fetch_of_version_0_4_0_ends_the_connection_and_names_the_remedy() {
+    let mut bytes = BytesMut::from(&unhex(include_str!("golden/fetch-0.4.0.hex"))[..]);
+    let error = Decoder::default().next(&mut bytes).unwrap_err();
+    assert!(error.to_string().contains("before 0.5.0, upgrade it"), "{error}");
 }
 
 #[test]
@@ -131,7 +126,7 @@ fn positions() {
 }
 
 #[test]
-fn times_follow_all_fields_that_older_gateways_know() {
+fn times_follow_all_other_fields() {
     let times = Some(NodeTimes { held_back_us: 1, disk_us: 2, journal_us: 3, sync_us: 0x0405 });
     let meta = |message| unhex(&dump(&message).0).split_off(HEADER_BYTES);
     let encoded = unhex("01 01 00 00 00 02 00 00 00 03 00 00 00 05 04 00 00");
@@ -199,14 +194,9 @@ fn damage() {
         extent: ExtentIndex(0x0506),
         version: None,
         tried: vec![ReplicaId(7)],
-        snapshot: None,
+        snapshot: Some(SnapshotId(0x0607)),
     };
-    let of_a_snapshot = Damaged { snapshot: Some(SnapshotId(0x0607)), ..damaged.clone() };
-    expect(&Message::Damaged(of_a_snapshot), include_str!("golden/damaged-snapshot.hex"), 0);
-    // As older storage nodes send it.
-    let older = include_str!("golden/damaged.hex").split_whitespace();
-    let mut older: BytesMut = older.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
-    assert_eq!(Decoder::default().next(&mut older), Ok(Some(Message::Damaged(damaged))));
+    expect(&Message::Damaged(damaged), include_str!("golden/damaged-snapshot.hex"), 0);
 }
 
 #[test]
@@ -248,7 +238,6 @@ fn a_fetch_from_a_snapshot() {
         },
         extent: ExtentIndex(0x0506),
         view: Some(SnapshotId(0x0607)),
-        knows_loss: false,
     };
     expect(&Message::Fetch(fetch), include_str!("golden/fetch.hex"), 0);
 }

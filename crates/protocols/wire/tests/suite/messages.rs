@@ -95,20 +95,18 @@ fn session_messages() -> impl Strategy<Value = Message> {
         Just(Speaker::Reader),
     ];
     let hello = (any::<[u8; 16]>(), speaker, any::<u64>());
-    let hello_reply = any::<(u64, [u8; 16], u64, [u8; 16], bool, bool)>();
+    let hello_reply = any::<(u64, [u8; 16], u64, [u8; 16])>();
     let held = || vec((replica(), epoch()), 0..5);
     prop_oneof![
         hello.prop_map(|(cluster, speaker, node)| {
             Message::Hello(Hello { cluster: ClusterId(cluster), speaker, node: NodeId(node) })
         }),
-        hello_reply.prop_map(|(node, disk, session, boot, knows_write_zeros, knows_readers)| {
+        hello_reply.prop_map(|(node, disk, session, boot)| {
             Message::HelloReply(HelloReply {
                 node: NodeId(node),
                 disk: DiskId(disk),
                 session: SessionId(session),
                 boot: BootId(boot),
-                knows_write_zeros,
-                knows_readers,
             })
         }),
         (any::<u64>(), any::<[u8; 16]>(), held()).prop_map(|(stamp, instance, replicas)| {
@@ -128,11 +126,9 @@ fn attach_messages() -> impl Strategy<Value = Message> {
     let open = (replica(), any::<(u64, u32, u64, [u8; 16])>(), epoch(), proptest::option::of(holder()));
     let sources = (vec(replica(), 1..4), any::<u64>())
         .prop_map(|(replicas, nanos)| DamagedSources { replicas, tried_for: Duration::from_nanos(nanos) });
-    let added = proptest::option::of((seq(), proptest::option::of(sources)));
+    let added = (seq(), proptest::option::of(sources));
     let report = (history(), seq(), any::<(u64, bool, bool)>(), added).prop_map(
-        |(history, last, (nanos, mixed, shaken), added)| {
-            let (version_bound, damaged_sources) =
-                added.map_or((None, None), |(bound, sources)| (Some(bound), sources));
+        |(history, last, (nanos, mixed, shaken), (version_bound, damaged_sources))| {
             let lease_remainder = Duration::from_nanos(nanos);
             ReplicaReport { history, last, lease_remainder, mixed, shaken, version_bound, damaged_sources }
         },
@@ -334,9 +330,9 @@ fn resync_messages() -> impl Strategy<Value = Message> {
         }),
         (replica(), proptest::result::maybe_ok((seq(), extents()), refusal()))
             .prop_map(|(replica, result)| Message::ListReply(ListReply { replica, result })),
-        (pull_header(), any::<(u32, bool)>(), view()).prop_map(|(header, (extent, knows_loss), view)| {
+        (pull_header(), any::<u32>(), view()).prop_map(|(header, extent, view)| {
             let extent = ExtentIndex(extent);
-            Message::Fetch(Fetch { header, extent, view, knows_loss })
+            Message::Fetch(Fetch { header, extent, view })
         }),
         (replica(), any::<u32>(), proptest::result::maybe_ok(fetched(), refusal())).prop_map(
             |(replica, extent, result)| Message::FetchReply(FetchReply {
@@ -548,21 +544,16 @@ proptest! {
     fn a_truncated_message_is_short(message in prop_oneof![session_messages(), attach_messages(), resync_messages(), reader_messages(), compare_messages()]) {
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);
-        // A field that a later version added may be missing.
+        // Some fields are left out at their defaults, and the flags of a greeting are not read.
         let added = match &message {
             Message::HelloReply(_) => 2,
-            Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.version_bound.is_some() => {
-                8 + report.damaged_sources.as_ref().map_or(0, |sources| 12 + 8 * sources.replicas.len())
+            Message::OpenReply(OpenReply { result: Ok(report), .. }) => {
+                report.damaged_sources.as_ref().map_or(0, |sources| 12 + 8 * sources.replicas.len())
             }
             Message::StartEpoch(start) if start.skips > 0 => 8,
             Message::Sync(replicas) if !replicas.is_empty() => 4 + 8 * replicas.len(),
             Message::Resync(order) => usize::from(order.accepts_loss),
-            Message::Fetch(fetch) => usize::from(fetch.knows_loss),
             Message::FetchReply(FetchReply { result: Ok(fetched), .. }) if fetched.loss.is_some() => 3,
-            Message::BlockStatus(_) | Message::HeartbeatReply(_) => 1,
-            Message::Damaged(Damaged { snapshot, .. }) | Message::Repair(Repair { snapshot, .. }) => {
-                snapshot.map_or(1, |_| 9)
-            }
             _ => 0,
         };
         for length in HEADER_BYTES..bytes.len() - added {
@@ -577,15 +568,13 @@ proptest! {
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);
         let mut meta = bytes[HEADER_BYTES..].to_vec();
-        // Absent fields are left out only as long as nothing follows them. Whoever adds one also sends a bound.
-        prop_assume!(!matches!(&message, Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.version_bound.is_none()));
+        // Absent fields are left out only as long as nothing follows them.
         let absent = match &message {
             Message::OpenReply(OpenReply { result: Ok(report), .. }) if report.damaged_sources.is_none() => 12,
             Message::StartEpoch(start) if start.skips == 0 => 8,
             Message::Sync(replicas) if replicas.is_empty() => 4,
             Message::Write(write) => usize::from(!write.prefers_journal),
             Message::Resync(order) => usize::from(!order.accepts_loss),
-            Message::Fetch(fetch) => usize::from(!fetch.knows_loss),
             Message::FetchReply(FetchReply { result: Ok(fetched), .. }) if !fetched.loss.is_some() => 3,
             Message::ReadReply(reply) | Message::ReadSnapshotReply(reply) => usize::from(reply.times.is_none()),
             Message::Positions(all) if all.replicas.iter().all(|one| one.times.is_none()) => all.replicas.len(),

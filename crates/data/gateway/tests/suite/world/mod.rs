@@ -8,7 +8,7 @@ pub(crate) mod turns;
 
 use quoin_disk::{Dir, MemDir, OpenMode};
 use quoin_gateway::core::{
-    Attachment, ClientOperation, Core, NodeKind, Output, ReplicaStatus, Reply, Ticket, View as ManagersView,
+    Attachment, ClientOperation, Core, Output, ReplicaStatus, Reply, Ticket, View as ManagersView,
     ViewedVolume, VolumeSpec,
 };
 use quoin_replication::Timing;
@@ -312,10 +312,7 @@ impl World {
             node: NodeId(index as u64 + 1),
         };
         slot.session = Some(node.on_session(hello.speaker));
-        // The last node has an older version.
-        let knows_write_zeros = index + 1 < self.slots.len();
-        let kind = NodeKind { local: false, knows_write_zeros, knows_readers: true };
-        self.core.on_session_up(NodeId(index as u64 + 1), kind, self.now);
+        self.core.on_session_up(NodeId(index as u64 + 1), false, self.now);
         self.carry_out(index);
         self.carry_out_core();
     }

@@ -107,17 +107,6 @@ fn what_waits_for_a_late_node_is_fetched_elsewhere_and_only_once() {
 }
 
 #[test]
-fn an_older_node_is_sent_nothing() {
-    let mut rig = Rig::new(vec![Model::full(1)], Vec::new());
-    rig.reader.on_session_up(NODES[0], Session { local: true, knows_readers: false }, rig.now);
-    rig.submit(1, FIRST_BLOCK);
-    rig.pass(60 * SECOND);
-    assert_eq!((rig.sent.len(), rig.done.len()), (0, 0));
-    rig.up(NODES[2]);
-    assert_eq!(rig.asked(), [NODES[2]]);
-}
-
-#[test]
 fn a_broken_session_loses_no_read() {
     let mut rig = rig();
     rig.submit(1, FIRST_BLOCK);

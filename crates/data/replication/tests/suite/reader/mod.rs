@@ -91,7 +91,7 @@ impl Rig {
     }
 
     fn up(&mut self, node: NodeId) {
-        self.reader.on_session_up(node, Session { local: node == NODES[0], knows_readers: true }, self.now);
+        self.reader.on_session_up(node, node == NODES[0], self.now);
         self.collect();
     }
 

@@ -95,7 +95,7 @@ pub(crate) fn report(history: &[(u64, u64)], last: u64) -> ReplicaReport {
         lease_remainder: Duration::ZERO,
         mixed: false,
         shaken: false,
-        version_bound: Some(Seq(last)),
+        version_bound: Seq(last),
         damaged_sources: None,
     }
 }

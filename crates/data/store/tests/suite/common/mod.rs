@@ -10,9 +10,7 @@ pub(crate) use watched::WatchedDir;
 
 use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
-use quoin_store::{
-    DiskFormat, Engine, Error, ExtentContent, Identity, Lsn, Opened, Options, PlaceId, ReadOutcome, View,
-};
+use quoin_store::{Engine, Error, ExtentContent, Identity, Lsn, Opened, Options, PlaceId, ReadOutcome, View};
 use quoin_types::{BootId, ClusterId, DiskId, ExtentIndex, ReplicaId, Seq, SnapshotId, StartMark};
 use std::sync::Arc;
 
@@ -110,16 +108,8 @@ pub(crate) fn disk_with(extents: u64, segment_bytes: u64) -> (MemDir, Engine) {
     let dir = MemDir::new();
     format(&dir, extents);
     let mut engine = open(&dir);
-    upgrade(&mut engine);
     engine.create_replica(ONE, segment_bytes, Bytes::from_static(b"meta")).unwrap();
     (dir, engine)
-}
-
-/// Gives the disk the format that it usually has.
-pub(crate) fn upgrade(engine: &mut Engine) {
-    engine.raise_format(DiskFormat::V3);
-    apply(engine);
-    assert_eq!(engine.disk_format(), DiskFormat::V3);
 }
 
 /// A block that is filled with a number.
