@@ -66,7 +66,7 @@ pub(super) async fn set_reservations(
 pub(super) async fn is_login_refused(shell: &Shell, request: v1::AnnounceLoginRequest) -> bool {
     let call = shell.managers.agent(async |mut client| client.announce_login(request).await);
     let answer = tokio::time::timeout(ANNOUNCE_MAX, call).await;
-    matches!(answer, Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition)
+    matches!(answer, Ok(Err(status)) if status.code() == Code::FailedPrecondition)
 }
 
 /// By this, the other shards tell the first one to send a heartbeat.

@@ -6,11 +6,12 @@ use quoin_os::clock;
 use quoin_service::admission::{Admission, Limits, Permit};
 use quoin_service::busy_poll::Load;
 use quoin_service::listener::{Listener, admitted};
+use quoin_service::log_limit::LogLimit;
 use quoin_service::refusals;
 use quoin_storage_node::node::Node;
 use quoin_transport::{Inbox, Outbox, ReadError, SocketFile, Stream, seldom};
 use quoin_types::SessionId;
-use quoin_wire::{Hello, Message};
+use quoin_wire::{FrameError, Hello, Message};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,17 +43,24 @@ enum Socket {
 pub(super) async fn accept(shell: Rc<Shell>, listeners: Listeners) {
     let admission = Admission::new(Limits::of(shell.budget.connections_max));
     let tcp = Listener::new(listeners.tcp, admission.clone());
+    let short_frames = Rc::new(LogLimit::<1>::default());
     loop {
         let (socket, permit) = tokio::select! {
             (stream, permit) = tcp.accept() => (Socket::Network(stream), permit),
             accepted = accept_locally(listeners.local.as_ref(), &admission) => accepted,
             () = shell.stopping.cancelled() => return,
         };
-        let shell = shell.clone();
+        let (shell, short_frames) = (shell.clone(), short_frames.clone());
         tokio::task::spawn_local(async move {
             let peer = if let Socket::Network(stream) = &socket { stream.peer_addr().ok() } else { None };
-            if let Err(error) = serve(&shell, socket, &permit).await {
-                tracing::debug!(?peer, %error, "a connection has ended");
+            match serve(&shell, socket, &permit).await {
+                Ok(()) => {}
+                Err(error @ ReadError::Frame(FrameError::Short))
+                    if short_frames.count(clock::now()).is_some() =>
+                {
+                    tracing::warn!(?peer, %error, "a connection has ended");
+                }
+                Err(error) => tracing::debug!(?peer, %error, "a connection has ended"),
             }
         });
     }

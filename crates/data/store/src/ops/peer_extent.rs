@@ -150,7 +150,7 @@ impl Engine {
         if old.is_some_and(|old| !matches!(old, Cell::Entry(entry) if fits(entry))) {
             return Err(superseded);
         }
-        self.check_content(id, content, 0)?;
+        self.check_content(id, content)?;
         let mut entry = merge(Entry::UNTOUCHED, &content.info(), 0);
         let borrowers = Borrowers::of(self.replica_ref(id)?, map.layer, extent.0 / CHUNK_ENTRIES);
         let Released { heir, freed } = self.release(&borrowers, *extent, old.unwrap_or(Cell::Lost));
