@@ -119,11 +119,6 @@ impl Entries {
         files.filter_map(|file| std::mem::take(&mut file.is_dirty).then(|| file.map.clone())).collect()
     }
 
-    /// How many entries are deferred.
-    pub(crate) fn count(&self) -> usize {
-        self.state().count
-    }
-
     /// How many may be.
     pub(crate) fn limit(&self) -> usize {
         self.state().limit

@@ -1,8 +1,7 @@
 //! L1: blocks that a replica records as lost.
 
 use crate::common::*;
-use quoin_disk::MemDir;
-use quoin_store::{Engine, Error, ExtentContent, ExtentOutcome, View};
+use quoin_store::{ExtentContent, ExtentOutcome, View};
 use quoin_types::extent::Loss;
 use quoin_types::{ExtentIndex, Seq};
 
