@@ -1,14 +1,16 @@
 //! The headers in which clients and managers name their histories (rule C7).
 
+use crate::versions::Versions;
 use prost::Message;
 use quoin_api::v1::{Answerer, History};
+use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
-use tonic::codegen::{BoxFuture, Service};
+use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::transport::{Channel, Error};
+use tonic::transport::Channel;
 
 /// The header of a request with the newest [`History`] that the client knows.
 pub const HISTORY: &str = "quoin-history-bin";
@@ -30,17 +32,27 @@ pub fn get<M: Message + Default>(headers: &mut HeaderMap, name: &'static str) ->
     message
 }
 
-/// A channel for one call to one manager. It names the client's history, and notes who has answered.
+/// A channel for one call to one manager. It names the client's history, and notes who has answered. If it has
+/// `versions`, it checks them first, so that the call's own limits on time apply to that too.
 #[derive(Clone, Debug)]
 pub struct Link {
     channel: Channel,
     history: Option<History>,
     answerer: Arc<OnceLock<Answerer>>,
+    versions: Option<Arc<Versions>>,
 }
 
 impl Link {
     pub(crate) fn new(channel: Channel, history: Option<History>) -> Self {
-        Self { channel, history, answerer: Arc::default() }
+        Self { channel, history, answerer: Arc::default(), versions: None }
+    }
+
+    pub(crate) fn checking(self, versions: Arc<Versions>) -> Self {
+        Self { versions: Some(versions), ..self }
+    }
+
+    pub(crate) fn unchecked(self) -> Self {
+        Self { versions: None, ..self }
     }
 
     /// `None` if no response has come. A manager that does not say who it is gives an empty one.
@@ -51,20 +63,30 @@ impl Link {
 
 impl Service<Request<Body>> for Link {
     type Response = Response<Body>;
-    type Error = Error;
-    type Future = BoxFuture<Self::Response, Error>;
+    type Error = StdError;
+    type Future = BoxFuture<Self::Response, StdError>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        self.channel.poll_ready(context)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if let Some(history) = &self.history {
-            put(request.headers_mut(), HISTORY, history);
-        }
-        let (response, answerer) = (self.channel.call(request), self.answerer.clone());
+        let Self { mut channel, history, answerer, versions } = self.clone();
         Box::pin(async move {
-            let mut response = response.await?;
+            if let Some(versions) = versions {
+                let asking = Self::new(channel.clone(), history.clone());
+                if let Err(status) = versions.check(asking.clone()).await {
+                    if let Some(theirs) = asking.answerer() {
+                        answerer.get_or_init(|| theirs.clone());
+                    }
+                    return Err(status.into());
+                }
+            }
+            if let Some(history) = &history {
+                put(request.headers_mut(), HISTORY, history);
+            }
+            poll_fn(|context| channel.poll_ready(context)).await?;
+            let mut response = channel.call(request).await?;
             answerer.get_or_init(|| get(response.headers_mut(), ANSWERER).unwrap_or_default());
             Ok(response)
         })

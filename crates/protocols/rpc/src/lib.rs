@@ -19,6 +19,7 @@ pub mod ports;
 mod refusal;
 mod request_id;
 pub mod sealed;
+mod versions;
 mod volume_stream;
 
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]

@@ -7,6 +7,7 @@
 use crate::headers::Link;
 use crate::patience::{Patience, until_hung};
 use crate::peers::{Peer, Peers, Preferred};
+use crate::versions::{OLD_MANAGERS, Versions};
 use crate::{AgentClient, ClusterClient, IdentityClient, Refusal, RequestId, is_unfinished};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -35,6 +36,7 @@ pub const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// How many heartbeats avoid a leader that left one unanswered.
 const SHUNNED_FOR: usize = 30;
 const DISTRUST: &str = "this process and the cluster managers do not trust each other";
+const TOO_OLD: &str = "the cluster managers are too old for this process";
 
 /// A client for one manager's service for operators and tools.
 pub fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
@@ -67,6 +69,7 @@ pub struct Managers {
 struct Inner {
     configured: Vec<String>,
     peers: Peers,
+    versions: Arc<Versions>,
     current: Preferred,
     /// The manager that gets the heartbeats: the leader, once one was answered.
     heartbeats: Preferred,
@@ -99,9 +102,9 @@ impl Managers {
 
     fn with(addresses: &[String], dir: Option<Arc<dyn Dir>>) -> Result<Self, AddressError> {
         let (configured, peers) = (addresses.to_vec(), Peers::new(addresses, dir)?);
-        let (current, heartbeats, shunned, refusal) = Default::default();
+        let (versions, current, heartbeats, shunned, refusal) = Default::default();
         Ok(Self {
-            inner: Arc::new(Inner { configured, peers, current, heartbeats, shunned, refusal }),
+            inner: Arc::new(Inner { configured, peers, versions, current, heartbeats, shunned, refusal }),
             delegation: None,
             is_quiet: false,
         })
@@ -176,7 +179,8 @@ impl Managers {
         Ok(self.only(address)?.describe_manager(quoin_api::v1::DescribeManagerRequest {}).await?.into_inner())
     }
 
-    /// A client for one request to the manager at this address, and to no other.
+    /// A client for one request to the manager at this address, and to no other. Its version is not checked, because that
+    /// would wait for the leader.
     pub fn only(&self, address: &str) -> Result<Attempt, Status> {
         let peer = Peer::new(address, self.security())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -362,7 +366,7 @@ impl Managers {
         while !unasked.is_empty() || !attempts.is_empty() {
             if let Some(index) = unasked.next() {
                 let peer = all[index].clone();
-                let link = peers.link(channel(&peer));
+                let link = peers.link(channel(&peer)).checking(self.inner.versions.clone());
                 let answer = call(peer.clone(), link.clone());
                 attempts.push(async move { (peers.accept(&peer, &link, answer.await).await, index, link) });
             }
@@ -372,7 +376,9 @@ impl Managers {
                 () = self.run_out(patience, &all[unasked.start - 1], &all[unasked.clone()]) => continue,
             };
             match answer {
-                Err(status) if is_distrust(&status) => refusal = Some(status),
+                Err(status) if is_distrust(&status) || Refusal::from(&status).code == OLD_MANAGERS => {
+                    refusal = Some(status)
+                }
                 Err(status) if is_unreachable(&status) => {
                     // What a manager has said explains more than a connection that failed.
                     if failure.is_none() || link.answerer().is_some() {
@@ -415,7 +421,7 @@ impl Managers {
     fn note_refusal(&self, status: &Status) {
         let refusal = Refusal::from(status);
         if self.refusal().replace(refusal.clone()).is_none() && !self.is_quiet {
-            tracing::error!(error = refusal.message, hint = refusal.hint, "{DISTRUST}");
+            tracing::error!(error = refusal.message, hint = refusal.hint, "{}", title(&refusal));
         }
     }
 
@@ -423,12 +429,12 @@ impl Managers {
         self.inner.refusal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For `/readyz`: fails from when the managers refuse this process's identity until one accepts a call again.
-    /// Their silence changes nothing.
+    /// For `/readyz`: fails from when the managers refuse this process's identity, or turn out to be too old, until one
+    /// accepts a call again. Their silence changes nothing.
     pub fn check_accepted(&self) -> Result<(), String> {
         // That code only refuses a renewal. The certificate still works.
         let refusal = self.refusal().clone().filter(|refusal| refusal.code != "other_key");
-        refusal.map_or(Ok(()), |Refusal { message, hint, .. }| Err(format!("{DISTRUST}: {message}; {hint}")))
+        refusal.map_or(Ok(()), |why| Err(format!("{}: {}; {}", title(&why), why.message, why.hint)))
     }
 
     /// For a caller that reports refusals by itself.
@@ -474,12 +480,17 @@ pub fn is_distrust(status: &Status) -> bool {
     status.code() == Code::Unauthenticated
 }
 
+fn title(refusal: &Refusal) -> &'static str {
+    if refusal.code == OLD_MANAGERS { TOO_OLD } else { DISTRUST }
+}
+
 fn attempt(link: Link, id: &RequestId) -> Attempt {
     ClusterClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
+/// A newcomer may not list the managers, and no member's certificate should expire because they are old.
 fn identity_attempt(link: Link, id: &RequestId) -> IdentityAttempt {
-    IdentityClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    IdentityClient::with_interceptor(link.unchecked(), id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
 fn agent_over(link: Link) -> AgentClient<Link> {
