@@ -44,8 +44,6 @@ subtest 'a rollback takes all disks of a guest, or none' => sub {
     publish($_) for $disk, "slow/$disk";
     ok $ask->(), 'a running guest is no obstacle';
     is published($disk) . ' ' . snapshots($disk), 'gateway-2 a', 'the check changes nothing';
-    my $older = sub ($command) { PVE::Storage::Custom::QuoinPlugin::run(60, grep { !/clients/ } split ' ', $command) };
-    like warned { with_commands { $ask->() } $older }, qr/too old/, 'managers that ignore the flag';
 
     call(volume_snapshot_rollback => $disk, 'a');
     like snapshots($_), qr/before-rollback/, 'rolled back, and can be undone' for $disk, "slow/$disk";

@@ -204,7 +204,8 @@ mod tests {
         ] {
             assert_eq!(Failure::from(status.clone()).kind.code(), code, "{status:?}");
         }
-        let advised = Failure::from(Status::failed_precondition("it is in use\nhint: stop it"));
+        let [code, message, hint] = ["in_use", "it is in use", "stop it"].map(str::to_owned);
+        let advised = Failure::from(Refusal { code, message, hint }.into_status(Code::FailedPrecondition));
         assert_eq!((advised.message.as_str(), advised.hint.as_deref()), ("it is in use", Some("stop it")));
     }
 }

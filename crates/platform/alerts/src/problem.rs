@@ -1,7 +1,6 @@
 //! The causes of a status, in the form in which they are compared, remembered and sent.
 
 use quoin_api::v1::{Cause, ClusterStatus, FindingRank};
-use quoin_diagnosis::causes;
 use serde::{Deserialize, Serialize};
 
 /// A line of a mail has at most 998 bytes (RFC 5322, 2.1.1), and older versions of NRPE pass on 1,024.
@@ -46,8 +45,7 @@ impl Problem {
                 && status.machines.iter().any(|one| one.name == cause.machine && one.maintenance_ms > 0)
         };
         let problem = |cause| Self { is_expected: is_expected(cause), ..Self::from(cause) };
-        let causes = causes::of(status);
-        let mut all: Vec<Self> = causes.iter().map(problem).collect();
+        let mut all: Vec<Self> = status.causes.iter().map(problem).collect();
         if !status.healthy && all.iter().all(|problem| problem.rank == Rank::Notable) {
             all.push(Self::new("unhealthy", Rank::Endangered, "the cluster is not healthy", ""));
         }
@@ -73,9 +71,7 @@ impl From<&Cause> for Problem {
             FindingRank::Endangered | FindingRank::Unspecified => Rank::Endangered,
             FindingRank::Notable => Rank::Notable,
         };
-        // Older managers send no key, so their causes are told apart by what they are about.
-        let subject = format!("{}/{}/{}", cause.machine, cause.node, cause.volume);
-        Self::new(if cause.key.is_empty() { &subject } else { &cause.key }, rank, &cause.text, &cause.advice)
+        Self::new(&cause.key, rank, &cause.text, &cause.advice)
     }
 }
 

@@ -60,6 +60,7 @@ fn status(causes: &[(FindingRank, &str)]) -> ClusterStatus {
     let cause = |&(rank, text): &(FindingRank, &str)| Cause {
         rank: rank.into(),
         text: text.into(),
+        key: "machine/host-3".into(),
         machine: "host-3".into(),
         ..Default::default()
     };
@@ -109,7 +110,6 @@ fn the_first_manager_that_answers_chooses_the_sender() {
     assert!(Turn(Vec::new()).is_for("b"));
 }
 
-/// These causes have no keys, like those of older managers.
 #[test]
 fn maintenance_is_no_news_unless_clients_wait() {
     for (rank, maintenance_ms, expected) in

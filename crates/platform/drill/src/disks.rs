@@ -46,14 +46,10 @@ impl Disks {
         for node in &sight.status.nodes {
             let disk = self.of(node);
             disk.why_closed = sight.why_closed(node);
-            match node.disk_record {
-                Some(record) => {
-                    disk.most = disk.most.at_least(record.lifetime.unwrap_or_default());
-                    disk.before.get_or_insert(disk.most);
-                    disk.is_failing |= record.failing && disk.why_closed.is_none();
-                }
-                None => disk.before = None,
-            }
+            let record = node.disk_record.unwrap_or_default();
+            disk.most = disk.most.at_least(record.lifetime.unwrap_or_default());
+            disk.before.get_or_insert(disk.most);
+            disk.is_failing |= record.failing && disk.why_closed.is_none();
         }
     }
 
@@ -89,9 +85,6 @@ impl Disks {
     /// Each storage node, with the reason if its disk was not tested.
     pub(crate) fn coverage(&self) -> Vec<(String, Option<&'static str>)> {
         let why = |disk: &Disk| match disk {
-            Disk { is_tested: true, before: None, .. } => {
-                Some("repaired damage only shows after the upgrade")
-            }
             Disk { is_tested: true, .. } => None,
             Disk { why_closed: Some(why), .. } => Some(*why),
             Disk { has_had_turn: true, .. } => Some("no copy could be checked there"),

@@ -44,8 +44,6 @@ pub struct Drill<S> {
     pub(crate) site: S,
     pub(crate) settings: Settings,
     pub(crate) maintenance: Option<Maintenance>,
-    /// When the last maintenance expires that it was unable to end.
-    pub(crate) expiry: Moment,
     disks: Disks,
     /// The present step, and its fault from when that may begin.
     step: Step,
@@ -62,7 +60,6 @@ impl<S: Site> Drill<S> {
             site,
             settings,
             maintenance: None,
-            expiry: Moment::ZERO,
             disks: Disks::default(),
             step: Step::default(),
             watch: None,

@@ -4,7 +4,6 @@ use crate::drill::{Drill, Halt, RECOVERY_MAX};
 use crate::plan::Target;
 use crate::{Fault, Kind, Member, Request, Sight, Site};
 use quoin_api::v1;
-use quoin_types::Moment;
 use std::time::Duration;
 
 /// For how long a refusal may be a passing one, unless somebody else's maintenance explains it.
@@ -17,17 +16,14 @@ pub(crate) struct Maintenance {
     /// A storage node, or a machine without any.
     name: String,
     machine: String,
-    /// Older managers keep no owner, and would end anybody's maintenance. With them, it has to expire.
-    has_owner: bool,
-    until: Moment,
 }
 
 impl Maintenance {
     /// Whether it has not expired, and nobody has ended it or announced another one in its place.
     fn stands(&self, sight: &Sight, owner: &str) -> bool {
-        sight.machine(|machine| machine.name == self.machine).is_some_and(|machine| {
-            machine.maintenance_ms > 0 && (!self.has_owner || machine.maintenance_owner() == owner)
-        })
+        sight
+            .machine(|machine| machine.name == self.machine)
+            .is_some_and(|machine| machine.maintenance_ms > 0 && machine.maintenance_owner() == owner)
     }
 }
 
@@ -38,7 +34,7 @@ pub(crate) fn check_no_maintenance(sight: &Sight) -> Result<(), String> {
 impl<S: Site> Drill<S> {
     /// Waits until a fault is safe and would be noticed. Returns it with the last look before it.
     pub(crate) async fn clear(&mut self, kind: Kind, target: &Target) -> Result<(Fault, Sight), Halt> {
-        let start = self.site.now().max(self.expiry);
+        let start = self.site.now();
         let mut refused_since = None;
         loop {
             let sight = self.until_healthy().await?;
@@ -82,13 +78,7 @@ impl<S: Site> Drill<S> {
             let away = if fault.kind == Kind::Reboot { RECOVERY_MAX } else { fault.length };
             let length = self.cause_max() + away + MARGIN;
             self.announce(name.clone(), length).await?;
-            let until = self.site.now() + length;
-            self.maintenance = Some(Maintenance {
-                name,
-                machine: machine.name.clone(),
-                has_owner: machine.maintenance_owner.is_some(),
-                until,
-            });
+            self.maintenance = Some(Maintenance { name, machine: machine.name.clone() });
         }
         let last = self.look().await?;
         if self.maintenance.is_none() {
@@ -103,10 +93,8 @@ impl<S: Site> Drill<S> {
 
     /// Ends the drill's own maintenance. If that fails, it expires.
     pub(crate) async fn end_maintenance(&mut self) {
-        match &self.maintenance {
-            Some(own) if own.has_owner => _ = self.announce(own.name.clone(), Duration::ZERO).await,
-            Some(own) => self.expiry = own.until,
-            None => {}
+        if let Some(own) = &self.maintenance {
+            _ = self.announce(own.name.clone(), Duration::ZERO).await;
         }
         self.maintenance = None;
     }

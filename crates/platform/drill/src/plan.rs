@@ -75,8 +75,7 @@ impl Settings {
     /// The gateways that may be killed or cut off. The user is warned before the drill has a volume. So unless a gateway
     /// is known to be on this host, any could turn out to be the drill's.
     pub fn gateways_at_risk(&self, status: &v1::ClusterStatus) -> Vec<String> {
-        let is_local =
-            |machine: &v1::Machine| !machine.gateways.is_empty() && is_host(status, machine, &self.host);
+        let is_local = |machine: &v1::Machine| !machine.gateways.is_empty() && is_host(machine, &self.host);
         let is_known = status.machines.iter().any(is_local);
         let kills = self.kinds.contains(&Kind::Kill) && !self.spares_gateway;
         let hits_machines = self.kinds.iter().any(|kind| kind.hits_machine());
@@ -128,7 +127,7 @@ impl Settings {
 
     fn is_own(&self, machine: &v1::Machine, sight: &Sight) -> bool {
         let serves = |gateway: &String| sight.volume.serving_gateway() == Some(gateway.as_str());
-        machine.gateways.iter().any(serves) || is_host(&sight.status, machine, &self.host)
+        machine.gateways.iter().any(serves) || is_host(machine, &self.host)
     }
 
     /// The fault for a target as things are now, or why there must be none.

@@ -12,10 +12,8 @@ pub struct Sight {
 }
 
 /// Whether the managers know this machine under that host name.
-pub fn is_host(status: &v1::ClusterStatus, machine: &v1::Machine, host: &str) -> bool {
-    // Before 0.5.0, they only tell the host names of gateways.
-    let gateways = status.gateways.iter().filter(|one| machine.gateways.contains(&one.id));
-    machine.hosts.iter().chain([&machine.name]).chain(gateways.map(|one| &one.host)).any(|name| name == host)
+pub fn is_host(machine: &v1::Machine, host: &str) -> bool {
+    machine.hosts.iter().chain([&machine.name]).any(|name| name == host)
 }
 
 impl Sight {
@@ -177,7 +175,7 @@ pub(crate) mod tests {
     fn a_host_is_the_machine_that_the_managers_say() {
         let mut status = three_machines().status;
         status.machines[1].hosts = vec!["host-1.example.org".to_owned()];
-        let found = status.machines.iter().map(|machine| is_host(&status, machine, "host-1.example.org"));
+        let found = status.machines.iter().map(|machine| is_host(machine, "host-1.example.org"));
         assert_eq!(found.collect::<Vec<_>>(), [false, true, false]);
     }
 

@@ -4,9 +4,9 @@ use futures_util::TryStreamExt;
 use quoin_api::v1::{
     self, Capacity, FenceReply, FenceRequest, Filesystem, ListGatewaysReply, ListGatewaysRequest, Publication,
 };
+use quoin_cluster::Labels;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::policy::Policy;
-use quoin_cluster::{Format, Labels};
 use quoin_csi::v1::VolumeHealth;
 use quoin_csi::{CLAIM_LABEL, VolumeHandle};
 use quoin_rpc::Managers;
@@ -93,18 +93,7 @@ impl Storage for Managers {
 
     async fn set_policy(&self, policy: &Policy) -> Result<()> {
         let request = v1::SetPolicyRequest { policy: policy.to_message() };
-        quoin_rpc::ask!(self, set_policy, request).await?;
-        if policy.needs() == Format::V6 {
-            return Ok(());
-        }
-        // During an upgrade, the leader may still be one that drops the newer terms.
-        let listed = quoin_rpc::ask!(self, list_policies, v1::ListPoliciesRequest {}).await?.policies;
-        let mut known = listed.into_iter().filter_map(|listed| Policy::from_message(listed.policy).ok());
-        if known.any(|known| known.name == policy.name && known.needs() == policy.needs()) {
-            Ok(())
-        } else {
-            Err(tonic::Status::failed_precondition("the managers are too old for some of its terms"))
-        }
+        quoin_rpc::ask!(self, set_policy, request).await.map(drop)
     }
 
     async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>> {

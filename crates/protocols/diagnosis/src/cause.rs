@@ -57,7 +57,7 @@ pub enum Cause {
     Neighbour,
     /// Repairs keep them busy.
     Repairs,
-    /// Storage nodes that are too old to say how long they took.
+    /// Storage nodes that did not say how long they took.
     NotReported,
 }
 
@@ -173,8 +173,9 @@ impl<'a> Evidence<'a> {
                 diagnosis.cause = Cause::Failing;
             }
             Cause::NotReported => {
-                let is_old = |copy: &&CopyTimes| copy.answers == 0 && copy.decided > 0;
-                diagnosis.nodes = self.recent.copies.iter().filter(is_old).map(|copy| copy.node).collect();
+                let lacks_times = |copy: &&CopyTimes| copy.answers == 0 && copy.decided > 0;
+                diagnosis.nodes =
+                    self.recent.copies.iter().filter(lacks_times).map(|copy| copy.node).collect();
             }
             _ => {}
         }

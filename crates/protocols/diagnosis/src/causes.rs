@@ -1,30 +1,13 @@
-//! What is wrong with a cluster, by cause. The leader finds the causes; this module stands in where it is too old for
-//! that, or where there is none.
+//! What is wrong with a cluster, by cause. The leader finds the causes; this module stands in where there is none.
 
 use crate::states::Mood;
 use crate::words::list;
-use quoin_api::v1::{Cause, ClusterStatus, Finding, FindingRank, ListManagersReply, Manager, ManagerRole};
+use quoin_api::v1::{Cause, Finding, FindingRank, ListManagersReply, Manager, ManagerRole};
 use quoin_types::quorum::majority;
 
 /// What it costs that the managers have no leader.
 pub const WITHOUT_LEADER: &str =
     "volumes in use keep working if they have enough copies, but none can be attached, changed or repaired";
-
-/// The causes in a status, worst first.
-pub fn of(status: &ClusterStatus) -> Vec<Cause> {
-    if !status.causes.is_empty() {
-        return status.causes.clone();
-    }
-    if !status.findings.is_empty() {
-        return status.findings.iter().cloned().map(alone).collect();
-    }
-    let rank = if status.healthy { FindingRank::Notable } else { FindingRank::Endangered };
-    status
-        .problems
-        .iter()
-        .map(|text| Cause { rank: rank.into(), text: text.clone(), ..Cause::default() })
-        .collect()
-}
 
 /// A finding as a cause of its own.
 pub fn alone(Finding { rank, text, volume, node, command }: Finding) -> Cause {
@@ -98,14 +81,6 @@ pub fn time_of_day(unix_ms: u64, now_unix_ms: u64) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_problems_of_older_managers_are_causes() {
-        let mut status = ClusterStatus { problems: vec!["it is full".into()], ..ClusterStatus::default() };
-        assert_eq!(of(&status)[0].text, "it is full");
-        status.findings = vec![Finding { node: 7, ..Finding::default() }];
-        assert_eq!(of(&status)[0].node, 7);
-    }
 
     #[test]
     fn managers_are_only_blamed_if_a_majority_is_missing() {

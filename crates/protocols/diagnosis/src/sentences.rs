@@ -17,7 +17,7 @@ pub(crate) fn without_figures(diagnosis: &mut Diagnosis, name: &str, gateway: Op
             format!("It is not known how fast {name} is, because gateway {gateway} sent no figures.")
         }
     };
-    let advice = "That gateway may be unreachable, or run an older version.";
+    let advice = "That gateway may be unreachable.";
     diagnosis.details.extend(gateway.map(|_| advice.to_owned()));
 }
 
@@ -147,7 +147,7 @@ fn share(cause: Cause, evidence: &Evidence<'_>) -> Option<String> {
         Stage::Disk => "waiting for a disk to read or write",
         Stage::Journal => "waiting for writes to a journal",
         Stage::Sync => "waiting for a disk to sync",
-        Stage::NotReported => "waiting for storage nodes that are too old to say for what",
+        Stage::NotReported => "waiting for storage nodes that did not say for what",
     };
     let percent = percent(evidence.requests.us_in(stage), evidence.requests.total_us());
     Some(format!("They spent {percent} % of that time {what}."))
@@ -241,7 +241,7 @@ fn advice(cause: Cause, name: &str) -> Option<String> {
         Cause::Unexplained => "Check both the links and the machines: their load, swapping, and time stolen by a hypervisor.".to_owned(),
         Cause::Neighbour => "`quoin volume limit` can hold the neighbour back, and `quoin volume move` can separate the two.".to_owned(),
         Cause::Repairs => "The storage nodes' `resync_rate` limits repairs.".to_owned(),
-        Cause::NotReported => "After an upgrade of the storage nodes, the two can be told apart.".to_owned(),
+        Cause::NotReported => "Their answers had no times, so the two cannot be told apart.".to_owned(),
         Cause::Detached | Cause::Unknown | Cause::Slowing | Cause::Disk => return None,
     })
 }

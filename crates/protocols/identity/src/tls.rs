@@ -134,7 +134,7 @@ impl Security {
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Accepted> {
         let mut first = [0];
         stream.peek(&mut first).await?;
-        // Without credentials, the protocol itself rejects the handshake, as it does in older versions.
+        // Without credentials, the protocol itself rejects the handshake.
         if first != [TLS_BEGINS] || self.credentials().is_none() {
             let protocol = if first == [HTTP_2_BEGINS] { Protocol::Grpc } else { Protocol::Frames };
             return Ok(Accepted { link: Link::Plain(stream), origin: Origin::Anonymous, protocol });

@@ -50,8 +50,7 @@ impl Known {
         self.0.configured.iter().any(|configured| configured == address)
     }
 
-    /// Whether an answer from this address counts. Managers of older versions, and those without a state, name no
-    /// history.
+    /// Whether an answer from this address counts. Managers without a state name no history.
     pub(crate) fn check(&self, address: &str, named: Option<&History>) -> Result<(), Untrusted> {
         let is_own = |named: &History| self.history().is_some_and(|own| own.cluster_id == named.cluster_id);
         match named {
@@ -115,7 +114,7 @@ mod tests {
     fn no_earlier_history_counts_again() {
         let mut known = Known::new(KnownManagers::default(), &list("a b"));
         assert!(known.learn(answer(1, 0, "a b")));
-        assert_eq!(known.check("b", None), Ok(()), "older versions count until there was a recovery");
+        assert_eq!(known.check("b", None), Ok(()), "those without a state count until there was a recovery");
         assert!(known.learn(answer(1, 7, "a")));
         for known in [known.clone(), restarted(&known, "b"), restarted(&known, "b c")] {
             assert_eq!(known.check("b", Some(&history(1, 0))), Err(Untrusted::Abandoned));

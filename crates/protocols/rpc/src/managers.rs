@@ -237,8 +237,7 @@ impl Managers {
         }
     }
 
-    /// Passes each volume that is asked for to `take`, page by page. Older managers send all volumes, with their
-    /// segments, whatever was asked.
+    /// Passes each volume that is asked for to `take`, page by page.
     pub async fn each_volume(
         &self,
         filter: ListVolumesRequest,
@@ -249,7 +248,7 @@ impl Managers {
             let page =
                 self.cluster(async |client| crate::pages::volumes(client, request.clone()).await).await?;
             let page = page.into_inner();
-            page.volumes.into_iter().filter(|volume| volume.id > request.after).for_each(&mut take);
+            page.volumes.into_iter().for_each(&mut take);
             if page.next <= request.after {
                 return Ok(());
             }

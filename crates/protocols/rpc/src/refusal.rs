@@ -1,5 +1,5 @@
 //! A manager's refusal as a gRPC status. Its code and hint travel as data. The hint is also the last line of the text,
-//! where older clients look for it.
+//! for those who only show that.
 
 use prost::Message;
 use quoin_api::v1;
@@ -33,7 +33,7 @@ pub fn is_unfinished(status: &Status) -> bool {
 /// Why a call failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
-    /// For programs, such as `volume_unknown`. Empty if the call broke, or the manager is older than 0.3.0.
+    /// For programs, such as `volume_unknown`. Empty if the call broke.
     pub code: String,
     /// What is wrong.
     pub message: String,
@@ -63,10 +63,7 @@ impl From<&Status> for Refusal {
         let text = status.message();
         let data = status.metadata().get_bin(HEADER);
         let v1::Refusal { code, hint } =
-            data.and_then(|value| v1::Refusal::decode(value.to_bytes().ok()?).ok()).unwrap_or_else(|| {
-                let hint = text.rsplit_once(BEFORE_HINT).map_or("", |(_, hint)| hint);
-                v1::Refusal { code: String::new(), hint: hint.to_owned() }
-            });
+            data.and_then(|value| v1::Refusal::decode(value.to_bytes().ok()?).ok()).unwrap_or_default();
         let message = text.strip_suffix(&hint).and_then(|rest| rest.strip_suffix(BEFORE_HINT));
         Self { code, message: message.unwrap_or(text).to_owned(), hint }
     }
@@ -89,11 +86,9 @@ mod tests {
     }
 
     #[test]
-    fn older_clients_and_managers_use_the_text() {
+    fn the_text_ends_with_the_hint() {
         let status = refusal("in_use", "it is in use", "stop it").into_status(Code::FailedPrecondition);
         assert_eq!(status.message(), "it is in use\nhint: stop it");
-        let older = Status::failed_precondition(status.message());
-        assert_eq!(Refusal::from(&older), refusal("", "it is in use", "stop it"));
     }
 
     #[test]

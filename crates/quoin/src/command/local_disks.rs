@@ -69,21 +69,14 @@ fn cause(trouble: Trouble<'_>, first: &Attached, more: usize) -> Cause {
 
 /// It comes after the managers' own reasons why clients wait, which may be behind it.
 fn add(cause: Cause, status: &mut ClusterStatus) {
-    status.causes = quoin_diagnosis::causes::of(status);
     status.healthy = false;
     if let Some(verdict) = status.verdict.as_mut().filter(|verdict| verdict.condition() != Condition::Stalled)
     {
         verdict.set_condition(Condition::Stalled);
         verdict.text = format!("{}.", capitalised(&cause.text));
     }
-    let mut at = 0;
-    // Older managers send problems without findings.
-    if status.findings.len() == status.problems.len() {
-        at = status.findings.iter().take_while(|finding| finding.rank == cause.rank).count();
-        status
-            .findings
-            .insert(at, Finding { rank: cause.rank, text: cause.text.clone(), ..Finding::default() });
-    }
+    let at = status.findings.iter().take_while(|finding| finding.rank == cause.rank).count();
+    status.findings.insert(at, Finding { rank: cause.rank, text: cause.text.clone(), ..Finding::default() });
     status.problems.insert(at, cause.text.clone());
     let at = status.causes.iter().take_while(|other| other.rank == cause.rank).count();
     status.causes.insert(at, cause);

@@ -107,8 +107,7 @@ async fn wait(client: &Client, timeout: Option<Period>) -> Result<ClusterStatus,
 
 /// Why the cluster is not healthy: the worst cause, and how many more there are.
 fn not_healthy(status: &ClusterStatus) -> Failure {
-    let mut causes = causes::of(status);
-    causes.retain(|cause| cause.rank() != FindingRank::Notable);
+    let causes = Vec::from_iter(status.causes.iter().filter(|cause| cause.rank() != FindingRank::Notable));
     let worst = causes.first().map_or("no reason was given", |cause| cause.text.as_str());
     let more = match causes.len() {
         0 | 1 => String::new(),

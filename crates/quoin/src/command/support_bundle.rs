@@ -142,9 +142,7 @@ impl Bundle {
         let reply = client.ask(Cluster::describe_members, v1::DescribeMembersRequest { volume }).await;
         let Some(reply) = self.or_missing("the members", reply)? else { return Ok(()) };
         reply.members.into_iter().for_each(|(member, description)| self.add_member(&member, description));
-        self.missing.extend(
-            reply.silent.iter().map(|member| format!("{member}: no answer in time, or too old a version")),
-        );
+        self.missing.extend(reply.silent.iter().map(|member| format!("{member}: no answer in time")));
         if reply.not_asked > 0 {
             let members = words::count(reply.not_asked as usize, "member", "members");
             self.missing.push(format!(

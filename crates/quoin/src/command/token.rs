@@ -100,14 +100,6 @@ pub(crate) async fn issue(client: &Client, terms: CreateTokenRequest) -> Result<
     let for_machines = terms.for_machines;
     let reply = client.ask(Cluster::create_token, CreateTokenRequest { hash: token.hash(), ..terms }).await?;
     let listed = reply.token.unwrap_or_default();
-    // An older manager skips the fields that it does not know, and makes an ordinary token.
-    if for_machines && !listed.for_machines {
-        client.ask(Cluster::delete_token, DeleteTokenRequest { id: listed.id }).await?;
-        return Err(Failure::failed(
-            "a cluster manager runs an older version, which has no tokens for machines",
-        )
-        .hint("upgrade all managers first"));
-    }
     token.0.authorities = reply.authorities.into_iter().map(|authority| authority.certificate).collect();
     token.0.managers = reply.managers;
     token.0.terms = for_machines.then(|| JoinToken {

@@ -6,7 +6,7 @@ use quoin_api::v1::{Cause, ClusterStatus, FindingRank};
 
 /// `healthy` or how many problems there are, and then the lines about them.
 pub(super) fn render(status: &ClusterStatus, paint: Paint) -> String {
-    let causes = quoin_diagnosis::causes::of(status);
+    let causes = &status.causes;
     let mut lines = vec![summary(status.healthy, &causes, paint)];
     let repeats_first = |verdict: &str| {
         let verdict = verdict.trim_end_matches('.').to_lowercase();

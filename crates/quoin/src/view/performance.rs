@@ -23,10 +23,7 @@ fn printable(text: &str) -> String {
 fn with_silent(text: &str, all: &Measurements) -> String {
     match all.silent.is_empty() {
         true => printable(text),
-        false => printable(&format!(
-            "{text}\nno figures from {}: no answer in time, or too old a version\n",
-            list(&all.silent)
-        )),
+        false => printable(&format!("{text}\nno figures from {}: no answer in time\n", list(&all.silent))),
     }
 }
 

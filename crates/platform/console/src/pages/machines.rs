@@ -21,7 +21,6 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
     Page { sections, ..Page::new("Machines", "Machines") }
 }
 
-/// Older managers list none.
 fn machines(visit: &Visit<'_>, all: &[Machine]) -> Option<Section> {
     let finds = visit.finds();
     let mut found: Vec<&Machine> = all.iter().filter(|machine| finds(&[&machine.name])).collect();

@@ -59,12 +59,8 @@ impl<'a> Visit<'a> {
         Self { source, params, is_admin, status, managers, machines, warnings: Mutex::default() }
     }
 
-    /// Older managers know no name, so the beginning of the cluster's id stands in for it.
     pub(crate) fn cluster_name(&self) -> String {
         match self.status.last() {
-            Some(status) if status.cluster_name.is_empty() => {
-                hex::encode(status.cluster_id.get(..4).unwrap_or_default())
-            }
             Some(status) => status.cluster_name.clone(),
             None => self.managers().map(|reply| reply.cluster_name.clone()).unwrap_or_default(),
         }
@@ -84,11 +80,8 @@ impl<'a> Visit<'a> {
     }
 
     pub(crate) fn verdict(&self) -> Prose {
-        match self.status.fresh().map(|status| &status.verdict) {
-            Some(Some(verdict)) => Prose::new(condition(verdict.condition()).0, &verdict.text),
-            Some(None) => {
-                Prose::new(Mood::Plain, "The managers are too old to tell whether your data is safe.")
-            }
+        match self.status.fresh().and_then(|status| status.verdict.as_ref()) {
+            Some(verdict) => Prose::new(condition(verdict.condition()).0, &verdict.text),
             None if self.lacks_leader() => Prose::new(
                 Mood::Watch,
                 "It is not known whether your data is safe, because the managers have no leader.",

@@ -10,7 +10,7 @@ use quoin_diagnosis::states::Mood;
 use quoin_diagnosis::words::capitalised;
 
 pub(super) fn of_cluster(status: &ClusterStatus) -> Option<Section> {
-    section(first_few(&causes::of(status), problem))
+    section(first_few(&status.causes, problem))
 }
 
 pub(super) fn of_volume(status: &ClusterStatus, volume: &Volume) -> Option<Section> {

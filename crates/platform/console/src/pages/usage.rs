@@ -28,7 +28,7 @@ async fn section(visit: &Visit<'_>, title: &'static str, screen: &str, charts: &
         PERIODS.into_iter().find(|period| period.0 == visit.params.text("last")).unwrap_or(PERIODS[1]);
     let known = visit.source.usage(minutes * 60_000).await;
     let part = match known.fresh() {
-        None => Part::empty("No manager has sent these figures. Those before version 0.4 keep none."),
+        None => Part::empty("No manager has sent these figures."),
         Some(usage) if usage.samples.is_empty() => Part::empty("There are no figures yet."),
         Some(usage) => {
             let is_gap: Vec<bool> = usage.samples.iter().map(|step| step.length_ms == 0).collect();

@@ -59,13 +59,7 @@ pub(super) async fn obstacle(
     query: api::GetCapacityRequest,
     bytes: u64,
 ) -> Result<Option<String>> {
-    let is_new = query.volume.is_none();
-    let api::Capacity { bytes: most, full, limit } = ask!(managers, get_capacity, query).await?;
-    if limit.is_empty() {
-        // Older managers answer for a new volume even if asked about growth, and give no reason.
-        return Ok((is_new && full)
-            .then(|| "too few storage nodes have free space: add disks, or delete data".to_owned()));
-    }
+    let api::Capacity { bytes: most, limit, .. } = ask!(managers, get_capacity, query).await?;
     let why = match most {
         _ if bytes <= most => return Ok(None),
         0 => limit,

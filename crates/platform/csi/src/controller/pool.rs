@@ -51,7 +51,7 @@ pub(super) async fn move_to(managers: &Managers, mut volume: api::Volume, pool: 
     }
     if volume.pool() != pool {
         return Err(Status::failed_precondition(format!(
-            "the volume is in pool `{}`: somebody has moved it there, or not all managers are upgraded",
+            "the volume is in pool `{}`: somebody has moved it there",
             volume.pool()
         )));
     }

@@ -28,7 +28,7 @@ impl Repository {
         found.await.map(|found| Self { found, managers: managers.clone() }).map_err(|status| {
             match status.code() {
                 // To the sidecars, `NOT_FOUND` would be about the volume or the backup.
-                Code::NotFound | Code::Unimplemented => Status::failed_precondition(status.message()),
+                Code::NotFound => Status::failed_precondition(status.message()),
                 _ => status,
             }
         })

@@ -44,22 +44,7 @@ pub(super) async fn create(
     let is_block = accesses(&request.volume_capabilities)?.iter().all(|access| access.mount.is_none());
     let claim = returning::claim(&request.parameters, is_block)?;
     wanted.labels.extend(claim.iter().flat_map(|claim| claim.labels()));
-    if wanted.limits.is_some() {
-        // Older managers would create the volume without its limits.
-        limit(&managers, None, &parameters).await?;
-    }
-    if !wanted.encrypt.is_empty() {
-        // Or without encryption.
-        let check = api::RewrapVolumeRequest { volume: None, key: wanted.encrypt.clone() };
-        ask!(managers, rewrap_volume, check).await.map_err(needs_upgrade("volumes cannot be encrypted"))?;
-    }
     let shared = wanted.shared;
-    if shared {
-        // Or for a single node.
-        ask!(managers, check_sharing, api::CheckSharingRequest {})
-            .await
-            .map_err(needs_upgrade("claims cannot be ReadWriteMany"))?;
-    }
     let order = Order { managers: &managers, wanted, range: request.capacity_range.unwrap_or_default() };
     let create = async {
         match (&source, &claim) {
@@ -183,7 +168,7 @@ pub(super) async fn delete(managers: Managers, request: DeleteVolumeRequest) -> 
     Ok(DeleteVolumeResponse {})
 }
 
-/// Snapshots outlive their volume. Older managers cannot retain one, so that is only asked for when it is needed.
+/// Snapshots outlive their volume.
 async fn delete_unused(managers: &Managers, handle: VolumeHandle) -> Result<api::DeleteVolumeReply> {
     returning::take_last_snapshot(managers, handle).await?;
     let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
@@ -280,7 +265,12 @@ pub(super) async fn modify(
         volume = set.map_err(refused_with(Code::InvalidArgument))?;
     }
     if let Some(min) = wanted.min_replicas.filter(|min| *min != volume.min_replicas) {
-        volume = set_min_replicas(&managers, handle, min).await?;
+        let change = api::ModifyVolumeRequest {
+            volume: Some(handle.into()),
+            min_replicas: Some(min),
+            ..Default::default()
+        };
+        volume = ask!(managers, modify_volume, change).await?;
     }
     if let Some(durability) =
         wanted.durability.map(api::Durability::from).filter(|new| *new != volume.durability())
@@ -293,7 +283,9 @@ pub(super) async fn modify(
         volume = ask!(managers, modify_volume, change).await?;
     }
     if limits != volume.io_limits() {
-        volume = limit(&managers, Some(handle.into()), &wanted).await?;
+        let change =
+            api::LimitVolumeRequest { volume: Some(handle.into()), change: Some(wanted.limits.into()) };
+        volume = ask!(managers, limit_volume, change).await?;
     }
     let deadline = Deadline::start();
     while wanted.replicas.is_some_and(|replicas| !has_reached(&volume, replicas)) {
@@ -310,39 +302,6 @@ pub(super) async fn modify(
         pool::move_to(&managers, volume, pool).await?;
     }
     Ok(ControllerModifyVolumeResponse {})
-}
-
-async fn set_min_replicas(managers: &Managers, handle: VolumeHandle, min: u32) -> Result<api::Volume> {
-    let change = api::ModifyVolumeRequest {
-        volume: Some(handle.into()),
-        min_replicas: Some(min),
-        ..Default::default()
-    };
-    let volume = ask!(managers, modify_volume, change).await?;
-    // Older managers ignore the field.
-    if volume.min_replicas != min {
-        return Err(Status::failed_precondition(
-            "`minReplicas` cannot change until all managers are upgraded",
-        ));
-    }
-    Ok(volume)
-}
-
-/// Changes a volume's limits. Without a volume, only checks that a new one could have them.
-async fn limit(
-    managers: &Managers,
-    volume: Option<api::VolumeRef>,
-    wanted: &Parameters,
-) -> Result<api::Volume> {
-    let request = api::LimitVolumeRequest { volume, change: Some(wanted.limits.into()) };
-    ask!(managers, limit_volume, request).await.map_err(needs_upgrade("volumes have no limits"))
-}
-
-fn needs_upgrade(what: &'static str) -> impl FnOnce(Status) -> Status {
-    move |status| match status.code() {
-        Code::Unimplemented => Status::failed_precondition(format!("{what} until all managers are upgraded")),
-        _ => status,
-    }
 }
 
 /// Whether every segment has this many replicas, or will after its change. A change may have been cancelled.

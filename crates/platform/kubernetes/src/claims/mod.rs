@@ -225,15 +225,11 @@ impl Claim<'_> {
         step: &str,
         error: Error,
     ) -> Result<()> {
-        let why = match &error {
-            Error::Managers(status) if quoin_rpc::is_unreachable(status) => return Err(error),
-            Error::Managers(status) if status.code() == tonic::Code::Unimplemented => {
-                "its cluster managers are not upgraded yet".to_owned()
-            }
-            error => error.to_string(),
-        };
+        if matches!(&error, Error::Managers(status) if quoin_rpc::is_unreachable(status)) {
+            return Err(error);
+        }
         operator.metrics.failed(BOUND_CLAIMS, step, &error);
-        self.warn(operator, reason, format!("Quoin cannot {step}: {why}")).await;
+        self.warn(operator, reason, format!("Quoin cannot {step}: {error}")).await;
         Ok(())
     }
 }

@@ -28,7 +28,7 @@ pub struct Rehearsed<'a, E> {
     pub unreadable: Vec<(String, E)>,
 }
 
-/// Makes the plan. `trial` fails as a restore would, and returns `None` if the managers are too old to try one.
+/// Makes the plan. `trial` fails as a restore would.
 ///
 /// # Errors
 /// There is nothing to restore, or it is not clear from which cluster.
@@ -37,7 +37,7 @@ pub async fn rehearse<'a, C: Caller>(
     listed: &'a mut Vec<Listed>,
     volumes: &'a [Volume],
     wish: &Wish,
-    trial: impl AsyncFn(&Choice<'_>, &Backup) -> Result<Option<RestorePlan>, C::Error>,
+    trial: impl AsyncFn(&Choice<'_>, &Backup) -> Result<RestorePlan, C::Error>,
 ) -> Result<Rehearsed<'a, C::Error>, Question> {
     for_restore(caller, listed);
     let unreadable = unreadable(listed);
@@ -59,13 +59,9 @@ pub async fn rehearse<'a, C: Caller>(
         Ok(())
     })
     .await?;
-    if tried.values().any(|result| matches!(result, Ok(None))) {
-        caller.warn("the managers are too old to check objects, keys, pins and space beforehand");
-    }
     let plan = make(listed, volumes, wish)?;
     let result_of = |choice: &Choice<'_>| tried.get(&(choice.series, backup_of(choice)?.id));
-    let room =
-        check_room(plan.choices.iter().filter_map(|choice| result_of(choice)?.as_ref().ok()?.as_ref()));
+    let room = check_room(plan.choices.iter().filter_map(|choice| result_of(choice)?.as_ref().ok()));
     let errors = Vec::from_iter(plan.choices.iter().map(|choice| result_of(choice)?.clone().err()));
     Ok(Rehearsed {
         choices: plan.choices.into_iter().zip(errors).collect(),

@@ -166,8 +166,5 @@ async fn ask(client: &Client) -> Result<ClusterStatus, Failure> {
 }
 
 fn title(status: &ClusterStatus) -> String {
-    match status.cluster_name.as_str() {
-        "" => format!("cluster {}", hex::encode(&status.cluster_id)),
-        name => format!("cluster {name}"),
-    }
+    format!("cluster {}", status.cluster_name)
 }

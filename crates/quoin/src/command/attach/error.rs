@@ -15,7 +15,7 @@ pub(crate) fn failure(error: &Error) -> Failure {
             .hint("start a gateway on this machine, or name one with --gateway HOST:PORT"),
         Error::Open { volume, error: reason, .. } => match reason {
             OpenError::Unknown(_) if volume.contains('@') => Failure::not_found(format!("snapshot {volume} does not exist"))
-                .hint("`quoin snapshot list` shows the snapshots that exist; a gateway before version 0.3.0 serves none"),
+                .hint("`quoin snapshot list` shows the snapshots that exist"),
             // The gateway's message has its own hint.
             OpenError::Refused(_) if volume.contains('@') => failed,
             OpenError::Unknown(_) => Failure::not_found(format!("volume {volume} does not exist"))

@@ -84,12 +84,8 @@ pub(crate) struct RestoreArgs {
 
 impl RestoreArgs {
     /// What the flags say about a new volume.
-    pub(super) async fn request(
-        &self,
-        client: &Client,
-        name: &str,
-    ) -> Result<v1::CreateVolumeRequest, Failure> {
-        let mut wanted = self.settings.request(client, name, self.size, self.encrypt.as_ref()).await?;
+    pub(super) fn request(&self, name: &str) -> Result<v1::CreateVolumeRequest, Failure> {
+        let mut wanted = self.settings.request(name, self.size, self.encrypt.as_ref())?;
         wanted.placement = wanted.placement.or(self.anywhere.then(v1::Placement::default));
         Ok(wanted)
     }
@@ -181,7 +177,7 @@ async fn dry_run(
     title: &str,
 ) -> Result<Report, Failure> {
     let backup_name = backup.name.clone();
-    let checking = rehearse(client, args, args.request(client, name).await?, backup);
+    let checking = rehearse(client, args, args.request(name)?, backup);
     let plan = Progress::spinner(client.output).during("checking".to_owned(), checking).await?;
     let key = Some(plan.key.as_str()).filter(|key| !key.is_empty());
     let text = format!(
@@ -214,7 +210,7 @@ async fn to_new_volume(
     name: &str,
     title: &str,
 ) -> Result<Report, Failure> {
-    let creating = create(client, args, args.request(client, name).await?, backup);
+    let creating = create(client, args, args.request(name)?, backup);
     let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), creating).await?;
     if let Some(deadline) = args.wait.deadline() {
         volume = filled_within(client, &volume, true, deadline).await?;

@@ -13,13 +13,12 @@ use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use quoin_api::v1::{BackupRef, CreateVolumeRequest, RestorePlan, Volume};
+use quoin_api::v1::{BackupRef, CreateVolumeRequest, Volume};
 use quoin_backup::{Backup, Series};
 use quoin_restore::all::{self, AT_ONCE, Choice, Step, Wish};
 use quoin_restore::listing::reference;
 use quoin_types::ClusterId;
 use serde_json::json;
-use tonic::{Code, Status};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllArgs {
@@ -60,8 +59,8 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
     let (repository, mut listed) = movers::list(client, args.repository.as_deref(), None, None).await?;
     let volumes = lookup::without_segments(client).await?;
     let planning = all::rehearse(&Terminal::ASKING, &mut listed, &volumes, &wish, async |choice, backup| {
-        let (wanted, backup) = request(client, args, &repository, choice, backup).await?;
-        unless_too_old(rehearse(client, args, wanted, backup).await)
+        let (wanted, backup) = request(args, &repository, choice, backup)?;
+        Ok(rehearse(client, args, wanted, backup).await?)
     });
     let plan = Progress::spinner(client.output).during("checking the backups".to_owned(), planning).await?;
     plan.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -94,13 +93,6 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
     results.report(client)
 }
 
-fn unless_too_old(answer: Result<RestorePlan, Status>) -> Result<Option<RestorePlan>, Failure> {
-    match answer {
-        Err(status) if status.code() == Code::Unimplemented => Ok(None),
-        answer => Ok(Some(answer?)),
-    }
-}
-
 /// The restored volume. `None` in a dry run, and if the original is still there.
 async fn carry_out(
     client: &Client,
@@ -118,20 +110,19 @@ async fn carry_out(
         // Whatever has failed in the rehearsal is tried all the same, because the cause may have passed.
         // The objects are looked for again, because no pin has kept them since.
         Step::Restore(backup) => {
-            let (wanted, backup) = request(client, args, repository, choice, backup).await?;
+            let (wanted, backup) = request(args, repository, choice, backup)?;
             create(client, args, wanted, backup).await.map(Some)
         }
     }
 }
 
-async fn request(
-    client: &Client,
+fn request(
     args: &RestoreArgs,
     repository: &str,
     choice: &Choice<'_>,
     backup: &Backup,
 ) -> Result<(CreateVolumeRequest, BackupRef), Failure> {
-    let mut wanted = args.request(client, choice.name()).await?;
+    let mut wanted = args.request(choice.name())?;
     wanted.labels.extend([choice.label_for(backup)]);
     // Like a provisioned volume, it is only for the node that Kubernetes publishes it to.
     wanted.guarded |= args.which.manifests && choice.claim().is_some();
@@ -179,15 +170,4 @@ fn note(choice: &Choice<'_>, is_dry_run: bool, results: &mut Results) -> Result<
         .done
         .push(json!({ "volume": name, "claim": claim, "series": series, "backup": backup, "state": state }));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn managers_that_cannot_try_a_restore_do_not_fail_it() {
-        assert!(matches!(unless_too_old(Err(Status::unimplemented(""))), Ok(None)));
-        assert!(unless_too_old(Err(Status::failed_precondition("no key"))).is_err());
-    }
 }

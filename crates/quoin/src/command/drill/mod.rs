@@ -200,16 +200,9 @@ async fn settled_status(client: &Client) -> Result<v1::ClusterStatus, Failure> {
 
 fn check_ready(args: &DrillArgs, status: &v1::ClusterStatus) -> Result<(), Failure> {
     if !status.healthy {
-        let causes = quoin_diagnosis::causes::of(status);
-        let why = causes.first().map_or("", |cause| cause.text.as_str());
+        let why = status.causes.first().map_or("", |cause| cause.text.as_str());
         return Err(Failure::unavailable(format!("a drill needs a healthy cluster: {why}"))
             .hint("`quoin status --wait` ends when it is healthy"));
-    }
-    // Older managers neither name machines, nor keep two drills apart, nor delete what a killed one leaves.
-    if status.machines.is_empty() {
-        return Err(
-            Failure::failed("the cluster managers are too old for a drill").hint("upgrade them first")
-        );
     }
     let known: Vec<String> = status.machines.iter().map(|machine| machine.name.clone()).collect();
     match args.machines.iter().find(|name| !known.contains(name)) {

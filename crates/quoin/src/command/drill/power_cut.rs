@@ -124,7 +124,7 @@ fn plan(cx: &Context<'_>) -> Result<Index, Failure> {
         ))
         .hint("name the machines that will lose power with --machines"));
     }
-    if machines.iter().any(|one| !one.nodes.is_empty() && is_host(&cx.status, one, &settings.host)) {
+    if machines.iter().any(|one| !one.nodes.is_empty() && is_host(one, &settings.host)) {
         eprintln!(
             "warning: this machine has a copy; if it loses power, the record may lag, and then checks less"
         );

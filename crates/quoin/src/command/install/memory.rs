@@ -1,5 +1,5 @@
 //! The settings that a new role gets on a machine with little memory. They go into its file, where the operator can
-//! change them, because released defaults must stay.
+//! change them.
 
 use super::service::Service;
 use toml::Value;

@@ -63,7 +63,7 @@ fn obstacle(volume: &Volume, node: u64) -> Option<String> {
     if volume.remedy() != Remedy::Unspecified {
         return quoin_cluster_manager::advice(volume);
     }
-    // Its gateway still reaches the node, or the managers are older and give no advice.
+    // The managers give no advice while its gateway still reaches the node.
     let advice = || {
         let name = &volume.name;
         format!(

@@ -1,12 +1,11 @@
 //! `quoin policy set`.
 
-use super::{Listed, all, get, terms};
+use super::{Listed, all, terms};
 use crate::client::{Client, Cluster};
 use crate::failure::Failure;
 use crate::options::policy::{SetArgs, read};
 use crate::view::Report;
 use quoin_api::v1::{FindRepositoryRequest, ListVolumesRequest, SetPolicyRequest};
-use quoin_cluster::Format;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::rules::GROUP_MEMBERS_MAX;
 
@@ -23,11 +22,6 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         );
     }
     client.ask(Cluster::set_policy, SetPolicyRequest { policy: policy.to_message() }).await?;
-    if policy.needs() > Format::V6 && get(client, &policy.name).await?.policy.needs() < policy.needs() {
-        let message =
-            format!("the managers run an older version, and have set only a part of policy {}", policy.name);
-        return Err(Failure::failed(message).hint("upgrade all managers, and repeat the command"));
-    }
     let (name, summary) = (&policy.name, terms::summary(&policy));
     if policy.repository.is_none() && former.as_ref().is_some_and(|former| former.policy.repository.is_some())
     {

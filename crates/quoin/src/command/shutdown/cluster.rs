@@ -83,7 +83,6 @@ impl<A: AsyncFn(ReportShutdownRequest) -> Result<ReportShutdownReply, Status>> C
                 return Some(reply.wait_for);
             }
             Err(status) if is_unreachable(&status) => {}
-            // They may be older than this machine.
             Err(status) => {
                 tracing::warn!("cannot ask whether other machines need this one: {}", status.message());
                 self.ask = None;

@@ -96,17 +96,16 @@ async fn rehearse(
     repository: &str,
     plan: &Plan<'_>,
 ) -> Result<v1::RestorePlan, Failure> {
-    let request = v1::PlanRestoreRequest { restore: Some(restoring(client, args, repository, plan).await?) };
+    let request = v1::PlanRestoreRequest { restore: Some(restoring(args, repository, plan)?) };
     Ok(while_pending(async || client.ask(Cluster::plan_restore, request.clone()).await).await?)
 }
 
-async fn restoring(
-    client: &Client,
+fn restoring(
     args: &CreateArgs,
     repository: &str,
     plan: &Plan<'_>,
 ) -> Result<v1::RestoreVolumeRequest, Failure> {
-    let mut wanted = args.settings.request(client, &plan.name, None, None).await?;
+    let mut wanted = args.settings.request(&plan.name, None, None)?;
     wanted.placement = wanted.placement.or(args.anywhere.then(v1::Placement::default));
     let backup = Some(reference(repository, plan.series, &plan.backup));
     Ok(v1::RestoreVolumeRequest { volume: Some(wanted), backup, ..Default::default() })
@@ -119,7 +118,7 @@ async fn create(
     plan: &Plan<'_>,
 ) -> Result<v1::Volume, Failure> {
     let Some(existing) = plan.existing else {
-        let restore = Some(restoring(client, args, repository, plan).await?);
+        let restore = Some(restoring(args, repository, plan)?);
         let request = v1::CreateStandbyRequest { restore };
         let volume =
             while_pending(async || client.ask(Cluster::create_standby, request.clone()).await).await?;

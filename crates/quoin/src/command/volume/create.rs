@@ -1,8 +1,8 @@
 //! `quoin volume create`.
 
 use super::limit::LimitFlags;
+use super::lookup;
 use super::size::{size_text, whole_blocks};
-use super::{lookup, relocation};
 use crate::client::{Client, Cluster};
 use crate::command::labels;
 use crate::command::wait::{Progress, wait_until, while_pending};
@@ -101,9 +101,8 @@ impl SettingFlags {
         "shared",
     ];
 
-    pub(crate) async fn request(
+    pub(crate) fn request(
         &self,
-        client: &Client,
         name: &str,
         size: Option<Size>,
         encrypt: Option<&KeyName>,
@@ -111,16 +110,10 @@ impl SettingFlags {
         let size = size.map(whole_blocks).transpose()?;
         let mut placement = v1::Placement { on: labels::parse(&self.on)?, local: self.local };
         if let Some(PoolName(pool)) = &self.pool {
-            relocation::check_managers(client).await?;
             placement.on.insert(pools::LABEL.to_owned(), pool.clone());
         }
         if let Some(list) = &self.zones {
-            relocation::check_managers(client).await?;
             placement.on.insert(zones::KEY.to_owned(), list.clone());
-        }
-        if self.shared {
-            // An older manager would create a volume that is not shared.
-            client.ask(Cluster::check_sharing, v1::CheckSharingRequest {}).await?;
         }
         Ok(CreateVolumeRequest {
             name: name.to_owned(),
@@ -131,7 +124,7 @@ impl SettingFlags {
             min_replicas: self.min_copies.unwrap_or(0),
             placement: Some(placement).filter(|wanted| *wanted != v1::Placement::default()),
             labels: labels::parse(&self.label)?,
-            limits: self.limits.for_new_volume(client).await?,
+            limits: self.limits.for_new_volume()?,
             guarded: self.guarded,
             shared: self.shared,
             encrypt: encrypt.map(KeyName::to_string).unwrap_or_default(),
@@ -211,18 +204,9 @@ pub(crate) fn warn_of_missing_copies(volume: &Volume) {
 }
 
 async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
-    let mut request = args.settings.request(client, &args.name, args.size, args.encrypt.as_ref()).await?;
+    let mut request = args.settings.request(&args.name, args.size, args.encrypt.as_ref())?;
     if let Some(from) = &args.from {
         inherit_pool(client, &from.volume_name, &mut request).await?;
-    }
-    if args.encrypt.is_some() {
-        // An older manager would create the volume without encryption.
-        let check = v1::RewrapVolumeRequest { volume: None, key: request.encrypt.clone() };
-        client.ask(Cluster::rewrap_volume, check).await?;
-    }
-    if request.placement.is_some() || request.guarded || !request.labels.is_empty() {
-        // An older manager would ignore these fields. It refuses this call, which came with the same version.
-        client.ask(Cluster::get_quotas, v1::GetQuotasRequest {}).await?;
     }
     let ask = async || match args.from.clone() {
         None => client.ask(Cluster::create_volume, request.clone()).await,

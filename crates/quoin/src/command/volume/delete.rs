@@ -31,7 +31,6 @@ pub(crate) struct DeleteArgs {
 
 pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Failure> {
     let volume = lookup::get(client, &args.name).await?;
-    // Older managers ignore the id.
     if let Some(id) = args.id.filter(|id| *id != volume.id) {
         return Err(Failure::failed(format!(
             "volume {} has the id {}, not {id}: nothing was deleted",

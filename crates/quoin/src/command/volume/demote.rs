@@ -10,8 +10,6 @@ use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::{self, Volume};
 use quoin_restore::listing::last_promotion;
-use quoin_rpc::Refusal;
-use tonic::{Code, Status};
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoteArgs {
@@ -64,18 +62,11 @@ async fn undo(client: &Client, volume: &Volume, force: bool) -> Result<Report, F
     for repository in &repositories {
         check_not_promoted(client, volume, repository).await?;
     }
-    let mut needs_undo = repositories.is_empty();
     for repository in repositories.iter().filter(|repository| !withdrawn.contains(repository)) {
         let request = v1::WithdrawDemotionRequest { volume: name.clone(), repository: repository.clone() };
-        match client.ask(Cluster::withdraw_demotion, request).await {
-            Err(status) if is_too_old(&status) => {
-                withdraw_by_hand(client, volume, repository).await?;
-                needs_undo = true;
-            }
-            begun => drop(Job::from(begun?).wait(client).await?),
-        }
+        Job::from(client.ask(Cluster::withdraw_demotion, request).await?).wait(client).await?;
     }
-    let volume = match needs_undo {
+    let volume = match repositories.is_empty() {
         true => client.ask(Cluster::undo_demotion, v1::UndoDemotionRequest { volume: name.clone() }).await?,
         false => lookup::get(client, name).await?,
     };
@@ -86,19 +77,6 @@ async fn undo(client: &Client, volume: &Volume, force: bool) -> Result<Report, F
     let advice =
         if force { "Back it up soon: until then, its newest backup may count as final.\n" } else { "" };
     Ok(Report::new(format!("{name} admits clients again\n{advice}"), json::Volume::from(&volume)))
-}
-
-fn is_too_old(status: &Status) -> bool {
-    status.code() == Code::Unimplemented
-        || matches!(Refusal::from(status).code.as_str(), "manager_too_old" | "mover_too_old")
-}
-
-/// B8: the steps of that job, for managers and movers up to version 0.4.0.
-async fn withdraw_by_hand(client: &Client, volume: &Volume, repository: &str) -> Result<(), Failure> {
-    let of = Some(v1::SnapshotRef { volume_name: volume.name.clone(), ..Default::default() });
-    let request = v1::CreateBackupRequest { of, repository: repository.to_owned(), ..Default::default() };
-    Job::from(client.ask(Cluster::create_backup, request).await?).wait(client).await?;
-    check_not_promoted(client, volume, repository).await
 }
 
 async fn check_not_promoted(client: &Client, volume: &Volume, repository: &str) -> Result<(), Failure> {

@@ -8,6 +8,7 @@ use crate::units::rate::Rate;
 use crate::view::{Report, json};
 use clap::{ArgGroup, Args};
 use quoin_api::v1;
+use quoin_cluster::commands::changed_limits;
 use quoin_types::{IoLimits, IoLimitsChange};
 
 #[derive(Debug, Args)]
@@ -44,14 +45,10 @@ impl LimitFlags {
         }
     }
 
-    /// The limits of a new volume. The managers are asked first, because older ones would create it without them.
-    pub(super) async fn for_new_volume(&self, client: &Client) -> Result<Option<v1::IoLimits>, Failure> {
-        let change = self.change();
-        if change != IoLimitsChange::default() {
-            let check = v1::LimitVolumeRequest { volume: None, change: Some(change.into()) };
-            client.ask(Cluster::limit_volume, check).await?;
-        }
-        Ok(v1::IoLimits::of(IoLimits::default().with(change)))
+    pub(super) fn for_new_volume(&self) -> Result<Option<v1::IoLimits>, Failure> {
+        let limits = changed_limits(IoLimits::default(), self.change())
+            .map_err(|refusal| Failure::bad_usage(refusal.to_string()).hint(refusal.hint()))?;
+        Ok(v1::IoLimits::of(limits))
     }
 }
 
@@ -63,11 +60,6 @@ pub(crate) async fn run(client: &Client, args: LimitArgs) -> Result<Report, Fail
     };
     let volume = client.ask(Cluster::limit_volume, request).await?;
     applied::check(client, &volume, "limits").await?;
-    if let Some(old) = volume.attachment.as_ref().filter(|attachment| attachment.ignores_limits) {
-        let message =
-            format!("the limits are recorded, but gateway {} is too old to enforce them", old.gateway);
-        return Err(Failure::failed(message).hint("upgrade that gateway"));
-    }
     let text = match volume.io_limits() {
         limits if limits.any() => format!("limited {} to {limits}\n", volume.name),
         _ => format!("{} has no limits\n", volume.name),

@@ -1,12 +1,11 @@
 //! `quoin volume list`.
 
-use super::lookup;
 use crate::client::Client;
 use crate::command::node;
 use crate::failure::Failure;
 use crate::view::{Report, json, lists};
 use clap::Args;
-use quoin_api::v1::{ListVolumesRequest, Volume};
+use quoin_api::v1::ListVolumesRequest;
 use quoin_cluster::labels::Selector;
 
 #[derive(Debug, Args)]
@@ -33,28 +32,19 @@ fn selector(text: &str) -> Result<Selector, &'static str> {
 }
 
 pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failure> {
-    let with_segments = client.is_json() && !args.no_segments;
     let node = match &args.node {
         Some(name) => Some(node::lookup::get(client, name).await?.id),
         None => None,
     };
     let request = ListVolumesRequest {
         node: node.unwrap_or(0),
-        without_segments: !with_segments && node.is_none(),
+        without_segments: args.no_segments || !client.is_json(),
         labels: args.label.iter().map(ToString::to_string).collect(),
         // They keep a node from being removed, like any other.
         with_retained: args.all || node.is_some(),
         ..Default::default()
     };
-    // Older managers ignore the filters.
-    let matches = |volume: &Volume| {
-        node.is_none_or(|node| lookup::is_on(volume, node))
-            && args.label.iter().all(|selector| selector.matches(&volume.labels))
-    };
-    let mut volumes = client.volumes(request, matches).await?;
-    if !with_segments {
-        volumes.iter_mut().for_each(|volume| volume.segments.clear());
-    }
+    let mut volumes = client.volumes(request, |_| true).await?;
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let text = match volumes.is_empty() && (node.is_some() || !args.label.is_empty()) {
         true => "no volumes match\n".to_owned(),

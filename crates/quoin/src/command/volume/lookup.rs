@@ -27,8 +27,7 @@ pub(super) async fn get_again(client: &Client, volume: &Volume) -> Result<Volume
     }
 }
 
-/// Like [`Client::ask`], for a request that names a volume. Older managers send no code with a refusal, so their own
-/// message is shown.
+/// Like [`Client::ask`], for a request that names a volume.
 pub(crate) async fn ask_about<Q: Clone, T>(
     client: &Client,
     name: &str,
@@ -70,13 +69,5 @@ pub(crate) async fn without_segments(client: &Client) -> Result<Vec<Volume>, Fai
 
 /// The volumes with copies on a node.
 pub(crate) async fn on_node(client: &Client, node: u64) -> Result<Vec<Volume>, Failure> {
-    client
-        .volumes(ListVolumesRequest { node, with_retained: true, ..Default::default() }, |volume| {
-            is_on(volume, node)
-        })
-        .await
-}
-
-pub(super) fn is_on(volume: &Volume, node: u64) -> bool {
-    volume.segments.iter().flat_map(|segment| &segment.replicas).any(|copy| copy.node == node)
+    client.volumes(ListVolumesRequest { node, with_retained: true, ..Default::default() }, |_| true).await
 }

@@ -4,21 +4,12 @@ use crate::client::{Client, Cluster};
 use crate::command::wait::{NoWaitArgs, Progress, wait_until};
 use crate::failure::Failure;
 use crate::view::placement;
-use quoin_api::v1::{GetStatusRequest, GetVolumeRequest, Volume};
+use quoin_api::v1::{GetVolumeRequest, Volume};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Shorter obstacles are usual, such as a node that restarts or still has to drop a copy.
 const BLOCKED_MAX: Duration = Duration::from_secs(30);
-
-/// Older managers would ignore a pool or a new placement.
-pub(crate) async fn check_managers(client: &Client) -> Result<(), Failure> {
-    if client.ask(Cluster::get_status, GetStatusRequest { brief: true }).await?.knows_pools {
-        return Ok(());
-    }
-    Err(Failure::failed("some cluster managers are too old for pools, zones and changes of placement")
-        .hint("upgrade all of them to 0.5.0 or later; `quoin manager list` shows their versions"))
-}
 
 pub(super) async fn wait(client: &Client, answer: Volume, args: &NoWaitArgs) -> Result<Volume, Failure> {
     let Some(first) = answer.relocation.as_ref().filter(|_| !args.no_wait) else { return Ok(answer) };

@@ -72,9 +72,6 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
     let before = lookup::get(client, &args.name).await?;
     let on = new_on(&args, node_labels, &before);
     let moves = on.is_some() || args.pool.is_some();
-    if moves {
-        relocation::check_managers(client).await?;
-    }
     let request = v1::ModifyVolumeRequest {
         pool: args.pool.map(|pool| pool.0),
         on,
@@ -88,7 +85,7 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
     let mut volume = client.ask(Cluster::modify_volume, request).await?;
     let mut text = format!("changed {}\n", args.name);
     if let Some(min) = args.min_copies {
-        text += &effect_of_minimum(&volume, min)?;
+        text += &effect_of_minimum(&volume, min);
     }
     if args.durability.is_some() {
         applied::check(client, &volume, "durability").await?;
@@ -122,21 +119,15 @@ fn minimum(text: &str) -> Result<u32, &'static str> {
 }
 
 /// A line for the report, or nothing.
-fn effect_of_minimum(volume: &v1::Volume, min: u32) -> Result<String, Failure> {
-    if volume.min_replicas != min {
-        return Err(Failure::failed(
-            "the cluster managers have not applied --min-copies, but only any other changes",
-        )
-        .hint("upgrade them if they are older than 0.4.0, and try again"));
-    }
+fn effect_of_minimum(volume: &v1::Volume, min: u32) -> String {
     let is_alone = volume.segments.iter().any(|segment| halves(segment).iter().all(|half| half.len() <= 1));
-    Ok(match (volume.replicas, min) {
+    match (volume.replicas, min) {
         (2, 1) => format!("{RISK_OF_ONE_ALONE}\n"),
         (2.., _) if is_alone => {
             "One copy is alone now, and keeps taking writes until another has caught up.\n".to_owned()
         }
         _ => String::new(),
-    })
+    }
 }
 
 #[cfg(test)]
@@ -144,11 +135,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minimum_that_is_ignored_or_not_yet_met_is_reported() {
+    fn a_minimum_that_is_not_yet_met_is_reported() {
         let segment = v1::Segment { replicas: vec![v1::Replica::default()], ..Default::default() };
         let volume = v1::Volume { replicas: 2, segments: vec![segment], ..Default::default() };
-        assert!(effect_of_minimum(&volume, 1).is_err());
-        assert!(effect_of_minimum(&volume, minimum("majority").unwrap()).unwrap().contains("alone now"));
+        assert!(effect_of_minimum(&volume, minimum("majority").unwrap()).contains("alone now"));
         assert!(minimum("0").is_err());
     }
 }

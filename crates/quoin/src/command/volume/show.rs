@@ -93,9 +93,6 @@ fn encryption(volume: &Volume) -> Option<String> {
 fn limits(volume: &Volume) -> Option<String> {
     let limits = Some(volume.io_limits()).filter(|limits| limits.any())?;
     Some(match &volume.attachment {
-        Some(at) if at.ignores_limits => {
-            format!("{limits}; gateway {} is too old to enforce them", at.gateway)
-        }
         Some(at) if at.held_back_ms > 0 => {
             let time = human(Duration::from_millis(at.held_back_ms));
             format!("{limits}; held back for {time} since it was attached")

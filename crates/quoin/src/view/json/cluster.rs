@@ -315,7 +315,7 @@ impl From<&v1::ClusterStatus> for Status {
             problems: status.problems.clone(),
             verdict: status.verdict.as_ref().map(Verdict::from),
             findings: status.findings.iter().map(Finding::from).collect(),
-            causes: quoin_diagnosis::causes::of(status).iter().map(Cause::from).collect(),
+            causes: status.causes.iter().map(Cause::from).collect(),
             repairs: status.repairs.as_ref().map(Repairs::from),
             security: words::security(status.secure),
             raft_term: status.raft_term,

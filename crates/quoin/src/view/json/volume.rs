@@ -198,6 +198,7 @@ struct Attachment {
     lossy: bool,
     held_back_ms: u64,
     at_limit: bool,
+    /// Always false. Scripts may still read it.
     ignores_limits: bool,
     clients: u32,
     available: bool,
@@ -311,7 +312,7 @@ impl From<&v1::Attachment> for Attachment {
             lossy: attachment.lossy,
             held_back_ms: attachment.held_back_ms,
             at_limit: attachment.at_limit,
-            ignores_limits: attachment.ignores_limits,
+            ignores_limits: false,
             clients: attachment.clients,
             available: attachment.available,
             detail: attachment.detail.clone(),

@@ -114,8 +114,6 @@ struct FleetSite<'a> {
     hangs_since: Option<Moment>,
     /// A node that finds and repairs this many damaged extents whenever its copy is read.
     spoils: Option<(u64, u64)>,
-    /// Whether the managers seem too old to keep the owner of a maintenance.
-    hides_owners: bool,
 }
 
 impl Site for FleetSite<'_> {
@@ -135,11 +133,7 @@ impl Site for FleetSite<'_> {
 
     async fn look(&mut self) -> Result<Sight, String> {
         let fleet = &mut self.world.borrow_mut().fleet;
-        let mut status =
-            fleet.call(v1::GetStatusRequest { brief: true }).map_err(|refused| refused.message)?;
-        if self.hides_owners {
-            status.machines.iter_mut().for_each(|machine| machine.maintenance_owner = None);
-        }
+        let status = fleet.call(v1::GetStatusRequest { brief: true }).map_err(|refused| refused.message)?;
         let request = v1::GetVolumeRequest { name: self.volume.clone(), volume: None };
         Ok(Sight { status, volume: fleet.call(request).map_err(|refused| refused.message)? })
     }
@@ -231,7 +225,6 @@ fn site<'a>(world: &'a RefCell<World>, name: &str) -> FleetSite<'a> {
         fault_begins: None,
         hangs_since: None,
         spoils: None,
-        hides_owners: false,
     }
 }
 
@@ -470,27 +463,14 @@ fn every_disk_is_tested_or_named_and_earlier_damage_does_not_count() {
 
 #[test]
 fn a_drill_leaves_an_operators_maintenance_even_if_it_ends_at_the_same_time() {
-    for hides_owners in [false, true] {
-        let world = World::start(THREE, 0);
-        let site = FleetSite { hides_owners, ..site(&world, "drill") };
-        let mut drill = Drill::new(site, Settings { step_time: MINUTE, ..with(&[Kind::Kill]) });
-        play(&world, vec![Box::pin(drill.run())], |world| {
-            world.faults.iter().any(|(.., time)| world.fleet.managers.now().since(time.start) >= 10 * SECOND)
-        });
-        let for_ms = world.borrow().fleet.single_node(NodeId(1)).maintenance_ms;
-        let request =
-            v1::AnnounceMaintenanceRequest { name: "node-1".to_owned(), for_ms, ..Default::default() };
-        world.borrow_mut().fleet.call(request).unwrap();
-        finish(drill);
-        assert!(world.borrow().has_maintenance());
-    }
-}
-
-#[test]
-fn with_older_managers_a_drill_waits_until_its_maintenance_expires() {
     let world = World::start(THREE, 0);
-    let site = FleetSite { hides_owners: true, ..site(&world, "drill") };
-    let outcome = drill_until(site, with(&[Kind::Freeze]), |_| false);
-    assert_eq!(outcome.steps.iter().filter(|step| step.is_noticed).count(), 4, "{outcome:#?}");
-    assert!(outcome.verdict() == Verdict::Passed && world.borrow().has_maintenance());
+    let mut drill = Drill::new(site(&world, "drill"), Settings { step_time: MINUTE, ..with(&[Kind::Kill]) });
+    play(&world, vec![Box::pin(drill.run())], |world| {
+        world.faults.iter().any(|(.., time)| world.fleet.managers.now().since(time.start) >= 10 * SECOND)
+    });
+    let for_ms = world.borrow().fleet.single_node(NodeId(1)).maintenance_ms;
+    let request = v1::AnnounceMaintenanceRequest { name: "node-1".to_owned(), for_ms, ..Default::default() };
+    world.borrow_mut().fleet.call(request).unwrap();
+    finish(drill);
+    assert!(world.borrow().has_maintenance());
 }

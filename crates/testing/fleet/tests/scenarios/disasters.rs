@@ -124,7 +124,7 @@ impl Operator {
         let volumes = self.ask(v1::ListVolumesRequest::default()).unwrap().volumes;
         let plan = run(all::rehearse(self, &mut listed, &volumes, wish, async |choice, backup| {
             let restore = Some(self.restoring(choice.name(), choice.series, backup));
-            self.ask(v1::PlanRestoreRequest { restore }).map(Some)
+            self.ask(v1::PlanRestoreRequest { restore })
         }));
         let mut obstacles = Vec::new();
         for (choice, _) in plan.unwrap().choices {

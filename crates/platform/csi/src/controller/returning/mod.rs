@@ -231,7 +231,7 @@ async fn try_one(claim: &Claim, order: &Order<'_>, series: Series, backup: &Back
         return Ok(());
     };
     let code = Refusal::from(&status).code;
-    // Its key and its space are for its own claim to worry about, and older managers cannot try a restore.
+    // Its key and its space are for its own claim to worry about.
     let is_in_doubt =
         code == "backup_incomplete" || code.starts_with("pin_") || quoin_rpc::is_unreachable(&status);
     if is_in_doubt { Err(status) } else { Ok(()) }

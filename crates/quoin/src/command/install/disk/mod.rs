@@ -86,7 +86,7 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     let name = record.node(&disk.name);
     let node = all.iter().find(|node| node.name == name);
     let pool = match &args.pool {
-        Some(PoolName(pool)) => pool::check(&client, pool, node).await.map(|()| pool.clone())?,
+        Some(PoolName(pool)) => pool::check(pool, node).map(|()| pool.clone())?,
         None => pool::present(&disk, node)?,
     };
     disk.pool = (pool != pools::DEFAULT).then(|| pool.clone());

@@ -1,10 +1,8 @@
 //! Chooses a disk's pool, and notices when it may be the wrong one. It changes nothing.
 
 use super::source::Source;
-use crate::client::Client;
 use crate::command::install::record::{Disk, Record};
 use crate::command::install::service::Service;
-use crate::command::volume::relocation;
 use crate::failure::Failure;
 use quoin_api::pools::DEFAULT;
 use quoin_api::v1::Node;
@@ -17,10 +15,7 @@ pub(super) const ROTATING_HINT: &str = "`--pool hdd` keeps a disk for the volume
                                         ignore this if the disk is virtual, and only claims to rotate";
 
 /// Refuses a pool in which the managers would not register the node.
-pub(super) async fn check(client: &Client, pool: &str, node: Option<&Node>) -> Result<(), Failure> {
-    if pool != DEFAULT {
-        relocation::check_managers(client).await?;
-    }
+pub(super) fn check(pool: &str, node: Option<&Node>) -> Result<(), Failure> {
     let has_copies = |node: &&Node| node.drain.as_ref().map_or(node.replicas, |drain| drain.copies) > 0;
     node.filter(has_copies).map_or(Ok(()), |node| check_is_in(node, pool))
 }

@@ -452,12 +452,7 @@ sub volume_rollback_is_possible ($class, $scfg, $storeid, $name, $snapshot, @) {
     # The guest may still run, but only an owner will end all publications.
     my $is_owner = all { $guests->are_here("$_->{storeid}:$_->{name}") } @disks;
     my @check = (qw(volume rollback --dry-run), $is_owner ? '--ignore-clients' : (), map { $_->{export} } @disks);
-    return 1 if eval { _ask($scfg, \@check) };
-    chomp(my $failure = $@);
-
-    # Managers of version 0.4.0 ignore the flag.
-    die "$failure\n" if !$is_owner || $failure !~ /is published to|is still being unpublished/;
-    warn "Quoin's managers are too old to check the rollback of $name while it is in use\n";
+    _ask($scfg, \@check);
     return 1;
 }
 
