@@ -1,16 +1,19 @@
 //! Asks the user before something that cannot be undone.
 
-use super::countdown::{self, LINE_BYTES_MAX};
 use crate::failure::Failure;
+use rustix::{process, termios};
 use std::io::{self, BufRead, IsTerminal, Read, Write};
-use std::time::Duration;
 
-const GOES_ON_AFTER: Duration = Duration::from_secs(30);
+/// A longer answer is a no.
+const LINE_BYTES_MAX: usize = 1024;
 
 /// Asks for confirmation on the terminal. `otherwise` says what has happened if the answer is no.
 pub(super) fn confirm(question: &str, otherwise: &str) -> Result<(), Failure> {
     let answer = io::stderr().write_all(question.as_bytes()).and_then(|()| read_answer(io::stdin().lock()));
-    judge(&answer.map_err(|error| cannot_ask(&error))?, otherwise)
+    match is_yes(&answer.map_err(|error| Failure::io("ask for confirmation", &error))?) {
+        true => Ok(()),
+        false => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes skips the question")),
+    }
 }
 
 /// Shows what is about to happen, and asks. Without a terminal the answer is no, so scripts have to say `--yes`.
@@ -22,21 +25,10 @@ pub(super) fn insist(consequences: &str, question: &str) -> Result<(), Failure> 
     confirm(&format!("{consequences}{question} [y/N] "), "nothing was changed")
 }
 
-/// For commands that a release ran without a question. Their scripts may have a terminal that nobody watches, as with
-/// `ssh -t` or Ansible, so silence counts as yes. It needs [a keyboard](countdown::has_keyboard).
-pub(super) async fn confirm_or_go_on(warnings: &str, question: &str) -> Result<(), Failure> {
-    let answer = countdown::read_line(warnings, &format!("{question} [y/N] "), GOES_ON_AFTER).await;
-    match answer.map_err(|error| cannot_ask(&error))? {
-        Some(answer) => judge(&answer, "nothing was changed"),
-        None => {
-            eprintln!("no key was pressed, so it goes on; --yes skips the wait");
-            Ok(())
-        }
-    }
-}
-
-fn cannot_ask(error: &io::Error) -> Failure {
-    Failure::io("ask for confirmation", error)
+/// Whether standard input is a terminal that this process may read. In the background, that would stop it.
+pub(super) fn has_keyboard() -> bool {
+    let is_in_background = termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group != process::getpgrp());
+    io::stdin().is_terminal() && !is_in_background
 }
 
 pub(super) fn read_answer(mut input: impl BufRead) -> io::Result<Vec<u8>> {
@@ -47,13 +39,6 @@ pub(super) fn read_answer(mut input: impl BufRead) -> io::Result<Vec<u8>> {
         input.skip_until(b'\n')?;
     }
     Ok(line)
-}
-
-fn judge(answer: &[u8], otherwise: &str) -> Result<(), Failure> {
-    match is_yes(answer) {
-        true => Ok(()),
-        false => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes skips the question")),
-    }
 }
 
 /// An answer without the marks that a terminal may put around pasted text.

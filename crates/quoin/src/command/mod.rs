@@ -8,7 +8,6 @@ pub(crate) mod cluster;
 pub(crate) mod completions;
 mod confirm;
 pub(crate) mod console;
-mod countdown;
 pub(crate) mod csi;
 pub(crate) mod dev;
 pub(crate) mod disk;

@@ -1,8 +1,7 @@
 //! `quoin identity revoke`. It warns, but never refuses: shutting out a thief matters more than availability.
 
 use crate::client::{Client, Cluster};
-use crate::command::confirm::confirm_or_go_on;
-use crate::command::countdown::has_keyboard;
+use crate::command::confirm::{confirm, has_keyboard};
 use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
@@ -46,7 +45,7 @@ pub(super) async fn run(client: &Client, args: RevokeArgs) -> Result<Report, Fai
     // A script that was started from a terminal, with its output in a file, must not wait at a question that nobody sees.
     let asks = !warnings.is_empty() && !yes && has_keyboard() && io::stderr().is_terminal();
     if asks {
-        confirm_or_go_on(&warned, &format!("Revoke {principal}?")).await?;
+        confirm(&format!("{warned}Revoke {principal}? [y/N] "), "nothing was changed")?;
     }
     let request = RevokeIdentityRequest { principal: principal.clone(), force };
     let is_secure =

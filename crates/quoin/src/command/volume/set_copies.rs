@@ -2,8 +2,7 @@
 
 use super::{change, lookup};
 use crate::client::{Client, Cluster};
-use crate::command::confirm::confirm_or_go_on;
-use crate::command::countdown::has_keyboard;
+use crate::command::confirm::{confirm, has_keyboard};
 use crate::command::wait::NoWaitArgs;
 use crate::failure::Failure;
 use crate::view::{Report, json, words};
@@ -46,7 +45,7 @@ async fn warn(client: &Client, args: &SetCopiesArgs) -> Result<(), Failure> {
     }
     if has_keyboard() {
         let question = format!("Reduce {} from {} copies to {}?", volume.name, volume.replicas, args.copies);
-        return confirm_or_go_on(&format!("warning: {risk}\n"), &question).await;
+        return confirm(&format!("warning: {risk}\n{question} [y/N] "), "nothing was changed");
     }
     if !client.is_json() {
         eprintln!("warning: {risk}");
