@@ -61,7 +61,7 @@ fn volumes_are_created_listed_shown_grown_and_deleted() {
     drop((nbd, larger));
     dev.json(&["volume", "delete", "data", "--yes"]);
     assert!(dev.try_nbd("data").is_err());
-    let volume = dev.json(&["volume", "create", "data", "--size", "64MiB", "--replicas", "2"]);
+    let volume = dev.json(&["volume", "create", "data", "--size", "64MiB", "--copies", "2"]);
     assert_eq!(volume["replicas"], 2, "{volume}");
     let mut nbd = dev.try_nbd("data").unwrap();
     assert_eq!(nbd.size, 64 << 20);

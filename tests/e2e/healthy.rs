@@ -12,7 +12,7 @@ fn wait(dev: &Dev) -> Value {
 }
 
 fn times_out(dev: &Dev) -> String {
-    dev.quoin(&["status", "--wait", "--timeout", "300ms"]).code(4).stderr
+    dev.quoin(&["status", "--wait=300ms"]).code(4).stderr
 }
 
 /// Kills and removes one of four nodes, which has a copy. Returns its name once the cluster is healthy without it.

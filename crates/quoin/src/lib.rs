@@ -27,8 +27,6 @@ mod installed;
 #[cfg(test)]
 mod manual;
 mod options;
-#[cfg(test)]
-mod released;
 mod roles;
 mod runtime;
 mod systemd;

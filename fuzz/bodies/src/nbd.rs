@@ -7,7 +7,7 @@ const OPTION_MAGIC: &[u8] = b"IHAVEOPT";
 const REQUEST_MAGIC: u32 = 0x2560_9513;
 const EXTENDED_REQUEST_MAGIC: u32 = 0x21e4_1c71;
 const NAMES: [&[u8]; 8] =
-    [b"", b"disk", b"abc", b"base:", b"base:allocation", b"x-quoin:", b"quoin:changed-since:s1", b"x:"];
+    [b"", b"disk", b"abc", b"base:", b"base:allocation", b"x-quoin:", b"x-quoin:changed-since:s1", b"x:"];
 
 /// A session from the greeting on: raw bytes, or options with correct headers.
 pub(crate) fn handshake(input: &[u8]) {

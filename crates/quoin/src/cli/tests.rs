@@ -116,16 +116,16 @@ fn wait_takes_an_optional_time_in_every_command() {
         assert_same(&format!("{command} --wait 17s"), &format!("{command} --wait=17s"));
     }
     assert_says("node drain node-1 --wait=1h --no-wait", "cannot be used with");
+    assert_says("status --wait --timeout 5s", "cannot be used with");
 }
 
 #[test]
-fn released_spellings_of_wait_keep_their_meaning() {
+fn a_name_after_wait_is_not_taken_for_its_time() {
     assert_same("volume rollback --wait db monday", "volume rollback db monday --wait");
     // These names look like times.
     assert_same("volume rollback --wait 7d db monday", "volume rollback 7d db monday --wait");
     assert_same("attach --wait 7d", "attach 7d --wait");
     assert_same("snapshot create --wait 7d db monday", "snapshot create db monday --wait=7d");
-    assert_same("manager remove 2 --timeout 5s", "manager remove 2 --wait=5s");
 }
 
 #[test]

@@ -22,18 +22,17 @@ pub(crate) struct StatusArgs {
     #[arg(long)]
     watch: bool,
     /// Wait until the cluster is healthy: any one machine may stop without clients noticing. --wait=10m sets a limit
-    #[arg(long, value_name = "DURATION", conflicts_with = "watch", group = "limited")]
+    #[arg(long, value_name = "DURATION", conflicts_with = "watch")]
     wait: Option<Option<Period>>,
     /// Print one line, and exit like a plugin of Nagios: 0 healthy, 1 warnings, 2 not healthy or no answer, 3 unknown
-    #[arg(long, conflicts_with = "watch", group = "limited")]
+    #[arg(long, conflicts_with_all = ["watch", "wait"])]
     pub(crate) check: bool,
     /// Show what would happen if these machines or zones failed. Nothing is changed
     #[arg(long, value_name = "MACHINE", value_delimiter = ',', num_args = 1..)]
     #[arg(conflicts_with_all = ["watch", "wait", "check", "timeout"])]
     without: Vec<String>,
-    // It is also the former way to give --wait a time.
     /// How long --check waits for the managers [default: 9s]
-    #[arg(long, value_name = "DURATION", requires = "limited")]
+    #[arg(long, value_name = "DURATION", requires = "check", conflicts_with = "wait")]
     pub(super) timeout: Option<Period>,
 }
 
@@ -46,7 +45,7 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
         return watch(client, async || Ok(report(client, &ask(client).await?))).await;
     }
     let status = match args.wait {
-        Some(limit) => wait(client, limit.or(args.timeout)).await?,
+        Some(limit) => wait(client, limit).await?,
         None => ask(client).await?,
     };
     report(client, &status).print(client.output)

@@ -30,7 +30,7 @@ fn bad_usage_is_code_2() {
         &["volume", "create", "v", "--size", "0", "--manager", "127.0.0.1:1"],
         &["volume", "list", "--manager", "nowhere"],
         &["volume", "move", "v"],
-        &["volume", "set-replicas", "v", "0"],
+        &["volume", "set-copies", "v", "0"],
         &["snapshot", "create", "v"],
         &["nonsense"],
         &["dev", "--nodes", "5", "kill", "gateway-1"],

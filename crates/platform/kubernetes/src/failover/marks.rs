@@ -14,9 +14,6 @@ const MARK: &str = "csi.quoin.io/failed-over";
 const FAILOVER: &str = "csi.quoin.io/failover";
 /// Only keeps new pods away, since the node looks ready to the scheduler for most of a minute.
 const FAILED: &str = "csi.quoin.io/failed";
-/// Older operators set this. It makes Kubernetes delete every terminating pod by force, including those with volumes
-/// that nobody has fenced.
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The value that distinguishes our taints from an administrator's.
 const OURS: &str = "quoin";
 
@@ -68,9 +65,7 @@ pub(super) fn mark(node: &Node, pods: &BTreeSet<String>) -> Option<Value> {
 /// The taint evicts no pod: the plan decides which are deleted.
 pub(super) fn taint(node: &Node) -> Option<Value> {
     let (ours, mut all) = taints(node);
-    if all.iter().any(|taint| taint.key == FAILED && taint.effect != "PreferNoSchedule")
-        || ours.iter().any(|taint| taint.key == FAILED)
-    {
+    if !ours.is_empty() || all.iter().any(|taint| taint.key == FAILED && taint.effect != "PreferNoSchedule") {
         return None;
     }
     all.push(Taint {
@@ -100,9 +95,7 @@ pub(super) fn clear(node: &Node) -> Option<Value> {
 
 /// Ours, and the others.
 fn taints(node: &Node) -> (Vec<Taint>, Vec<Taint>) {
-    let is_ours = |taint: &Taint| {
-        matches!(taint.key.as_str(), OUT_OF_SERVICE | FAILED) && taint.value.as_deref() == Some(OURS)
-    };
+    let is_ours = |taint: &Taint| taint.key == FAILED && taint.value.as_deref() == Some(OURS);
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).cloned().partition(is_ours)
 }
 

@@ -33,18 +33,16 @@ async fn the_taint_stays_until_kubelet_and_the_plugin_have_cleaned_up() {
 }
 
 #[tokio::test]
-async fn the_taint_of_an_older_operator_goes_and_an_administrators_stays() {
-    for (value, staying) in [("quoin", &[][..]), ("nodeshutdown", &[OUT_OF_SERVICE])] {
-        let world = World::new().await;
-        let taint = json!({ "key": OUT_OF_SERVICE, "value": value, "effect": "NoSchedule" });
-        world.apply("nodes/a", json!({ "spec": { "taints": [taint] } }));
-        world.kill("a");
-        world.operating(world.until_event("a", "FailedOver")).await;
-        assert_eq!(world.taints(), [staying, &[FAILED]].concat());
-        world.node("a");
-        world.operating(world.until_event("a", "BackInService")).await;
-        assert_eq!(world.taints(), staying);
-    }
+async fn an_administrators_taint_stays() {
+    let world = World::new().await;
+    let taint = json!({ "key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoSchedule" });
+    world.apply("nodes/a", json!({ "spec": { "taints": [taint] } }));
+    world.kill("a");
+    world.operating(world.until_event("a", "FailedOver")).await;
+    assert_eq!(world.taints(), [OUT_OF_SERVICE, FAILED]);
+    world.node("a");
+    world.operating(world.until_event("a", "BackInService")).await;
+    assert_eq!(world.taints(), [OUT_OF_SERVICE]);
 }
 
 #[tokio::test]

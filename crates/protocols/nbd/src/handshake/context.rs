@@ -3,8 +3,7 @@
 //! They are `base:allocation`, and `x-quoin:changed-since:<snapshot>` for each snapshot that the shell lists. The
 //! contents of a block status are not handled here.
 //!
-//! Namespaces that the specification does not list begin with `x-`. `quoin:` means the same as `x-quoin:`, for older
-//! scripts.
+//! Namespaces that the specification does not list begin with `x-`.
 
 use crate::handshake::option::read_name;
 use crate::limits::{STRING_BYTES_MAX, sendable};
@@ -12,8 +11,7 @@ use zerocopy::FromBytes;
 use zerocopy::big_endian::U32;
 
 const ALLOCATION: &str = "base:allocation";
-/// The namespace, and its old name.
-const NAMESPACES: [&str; 2] = ["x-quoin:", "quoin:"];
+const NAMESPACE: &str = "x-quoin:";
 const CHANGED_SINCE: &str = "changed-since:";
 /// The most contexts that one connection may select. Each one costs a request to the storage nodes for every block
 /// status.
@@ -76,17 +74,13 @@ impl Queries {
 
     /// Whether the answer depends on the export's snapshots.
     pub(crate) fn concern_snapshots(&self) -> bool {
-        let is_ours = |query: &String| NAMESPACES.iter().any(|namespace| query.starts_with(namespace));
-        self.lists_all() || self.queries.iter().any(is_ours)
+        self.lists_all() || self.queries.iter().any(|query| query.starts_with(NAMESPACE))
     }
 
     /// The contexts that the queries name, each once, with their names.
     pub(crate) fn matching(&self, snapshots: &[ExportSnapshot]) -> Vec<(String, ContextKind)> {
-        let changed = NAMESPACES.iter().flat_map(|namespace| {
-            snapshots.iter().map(move |snapshot| {
-                let name = format!("{namespace}{CHANGED_SINCE}{}", snapshot.name);
-                (name, ContextKind::ChangedSince(snapshot.key))
-            })
+        let changed = snapshots.iter().map(|snapshot| {
+            (format!("{NAMESPACE}{CHANGED_SINCE}{}", snapshot.name), ContextKind::ChangedSince(snapshot.key))
         });
         std::iter::once((ALLOCATION.to_owned(), ContextKind::Allocation))
             .chain(changed)
@@ -149,13 +143,8 @@ mod tests {
         queries.matching(&snapshots).into_iter().map(|(name, _)| name).collect()
     }
 
-    const ALL: [&str; 5] = [
-        "base:allocation",
-        "x-quoin:changed-since:monday",
-        "x-quoin:changed-since:tuesday",
-        "quoin:changed-since:monday",
-        "quoin:changed-since:tuesday",
-    ];
+    const ALL: [&str; 3] =
+        ["base:allocation", "x-quoin:changed-since:monday", "x-quoin:changed-since:tuesday"];
 
     #[test]
     fn wildcards_list_and_select_nothing() {
@@ -163,9 +152,7 @@ mod tests {
         assert_eq!(matching(&["base:"], false), ALL[..1]);
         assert_eq!(matching(&["x-quoin:"], false), ALL[1..3]);
         assert_eq!(matching(&["x-quoin:changed-since:"], false), ALL[1..3]);
-        assert_eq!(matching(&["quoin:"], false), ALL[3..]);
-        assert_eq!(matching(&["quoin:changed-since:"], false), ALL[3..]);
-        for queries in [&[][..], &["base:"], &["x-quoin:"], &["x-quoin:changed-since:"], &["quoin:"]] {
+        for queries in [&[][..], &["base:"], &["x-quoin:"], &["x-quoin:changed-since:"]] {
             assert!(matching(queries, true).is_empty(), "{queries:?}");
         }
     }
@@ -175,7 +162,7 @@ mod tests {
         for selects in [false, true] {
             assert_eq!(matching(&["base:allocation", "base:allocation"], selects), ALL[..1]);
             assert_eq!(matching(&[ALL[2], "x-other:thing", "base:other"], selects), ALL[2..3]);
-            assert_eq!(matching(&[ALL[3], ALL[1]], selects), [ALL[1], ALL[3]]);
+            assert_eq!(matching(&[ALL[2], ALL[1]], selects), ALL[1..]);
             assert!(matching(&["x-quoin:changed-since:mon", "base:allocatio"], selects).is_empty());
         }
     }

@@ -62,7 +62,7 @@ pub(crate) struct DiskArgs {
     timeout: Period,
     /// Keep trying until the gateway and the managers answer and no other machine is using the volume.
     /// --wait=10m sets a limit
-    // It was released as a switch, which a name may follow.
+    // A name may follow it.
     #[arg(long, value_name = "DURATION", require_equals = true)]
     pub(crate) wait: Option<Option<Period>>,
     /// How long requests wait before they fail, if the process that serves the disk is gone

@@ -54,7 +54,7 @@ pub(crate) struct TransferArgs {
 #[derive(Debug, Args)]
 struct WaitArgs {
     /// How long to wait. After a timeout, run the command again to resume
-    #[arg(long, value_name = "DURATION", default_value = "2m", alias = "timeout")]
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
     #[arg(num_args = 0..=1, default_missing_value = "2m")]
     wait: Period,
 }

@@ -50,10 +50,10 @@ pub(crate) struct CreateArgs {
 #[derive(Debug, Args)]
 pub(crate) struct SettingFlags {
     /// How many copies to keep, each on a different storage node [default: 3; on two servers with a witness, 2 with --min-copies 1]
-    #[arg(long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
     copies: Option<u32>,
     /// The fewest copies it needs to stay available; 1 lets a volume with two copies survive the loss of one [default: a majority]
-    #[arg(long, alias = "min-replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
     min_copies: Option<u32>,
     /// When writes survive a power failure: after the client's next flush (`flush`), or at once (`write-through`) [default: flush]
     #[arg(long)]

@@ -26,7 +26,7 @@ pub(crate) struct FlattenArgs {
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct FillWait {
     /// Wait for the copying that follows in the background, and show its progress. --wait=10m sets a limit
-    // It was released as a switch, which a name may follow.
+    // A name may follow it.
     #[arg(long, value_name = "DURATION", require_equals = true)]
     wait: Option<Option<Period>>,
 }

@@ -83,7 +83,6 @@ pub(crate) enum Command {
     /// Move copies that share a machine to different machines, even while the volume is in use
     Spread(spread::SpreadArgs),
     /// Change how many copies a volume has, even while it is in use
-    #[command(alias = "set-replicas")]
     SetCopies(set_copies::SetCopiesArgs),
     /// Cancel a move, or a change in the number of copies, that is still copying data
     AbortChange(abort_change::AbortChangeArgs),
