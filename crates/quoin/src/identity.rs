@@ -53,7 +53,7 @@ pub(crate) fn found(managers: &[String], user: Option<&Path>, config_dir: &Path)
 /// Whoever can read a CA's file is an admin.
 pub(crate) fn load(files: &[PathBuf]) -> Result<Option<Identity>, Error> {
     if let [path] = files
-        && IdentityFile::is_one(&read_file(path)?)
+        && IdentityFile::is_one(read_file(path)?.as_bytes())
     {
         let (credentials, trust) = IdentityFile::load(path)?.open()?;
         return Ok(credentials.map(|credentials| Identity { credentials, trust: trust.message().clone() }));

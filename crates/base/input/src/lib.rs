@@ -7,6 +7,7 @@ mod encoding;
 pub mod fstab;
 mod place;
 
+pub use encoding::text;
 pub use place::place;
 
 use std::fs::File;
@@ -59,21 +60,12 @@ pub fn read_stream(stream: impl Read, bytes_max: u64) -> io::Result<Zeroizing<Ve
     read_up_to(stream, STREAM_BYTES, bytes_max)
 }
 
-/// Reads text in UTF-8, or in UTF-16 with a byte order mark. The result has no such mark.
+/// Reads a file or a pipe as [`text`].
 ///
 /// # Errors
-/// Those of [`read`], and [`ErrorKind::InvalidData`] for text in another encoding.
+/// Those of [`read`] and [`text`].
 pub fn read_text(path: &Path) -> io::Result<Zeroizing<String>> {
-    encoding::text(&read(path, TEXT_BYTES_MAX)?)
-}
-
-/// Reads ASCII that may stand between bytes of any kind, as blocks of PEM and tokens do. The result is not in UTF-16,
-/// and has no byte order marks.
-///
-/// # Errors
-/// Those of [`read`].
-pub fn read_armored(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    read(path, TEXT_BYTES_MAX).map(|bytes| encoding::armored(&bytes))
+    text(&read(path, TEXT_BYTES_MAX)?)
 }
 
 fn read_up_to(stream: impl Read, bytes_expected: u64, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {

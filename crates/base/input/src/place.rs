@@ -1,7 +1,8 @@
 //! Describes where a parser has stopped in a text.
 
-/// Characters that come with text from web pages and word processors, and that look like others or like nothing.
-const DISGUISED: [(&str, &str); 3] = [
+/// Characters that look like others or like nothing. Most come with text from web pages and word processors.
+const DISGUISED: [(&str, &str); 4] = [
+    ("\0", "zeros, like binary data or UTF-16 without a byte order mark"),
     ("\u{a0}\u{2007}\u{2009}\u{202f}\u{3000}", "an unusual kind of space"),
     ("\u{ad}\u{200b}\u{200e}\u{200f}\u{2060}\u{feff}", "an invisible character"),
     ("‘’“”„", "curly quotes"),

@@ -62,9 +62,12 @@ impl KeyStore {
         quoin_os::resources::forbid_core_dumps();
         let found =
             tokio::time::timeout(FETCH_MAX, self.find(name)).await.unwrap_or(Err(Cause::Slow(FETCH_MAX)));
-        let parsed = found.and_then(|(text, origin)| match WrappingKey::parse(&text) {
-            Some(key) if text.len() < TEXT_BYTES_MAX => Ok((key, origin)),
-            _ => Err(Cause::Malformed(origin)),
+        let parsed = found.and_then(|(bytes, origin)| {
+            let text = quoin_input::text(&bytes).ok().filter(|text| text.len() < TEXT_BYTES_MAX);
+            match text.and_then(|text| WrappingKey::parse(text.as_bytes())) {
+                Some(key) => Ok((key, origin)),
+                None => Err(Cause::Malformed(origin)),
+            }
         });
         parsed.map_err(|cause| KeyError::new(name, cause))
     }
@@ -90,7 +93,7 @@ fn empty_text() -> Text {
 }
 
 async fn read(path: PathBuf) -> io::Result<Text> {
-    let read = move || quoin_input::read_armored(&path);
+    let read = move || quoin_input::read(&path, quoin_input::TEXT_BYTES_MAX);
     tokio::task::spawn_blocking(read).await?
 }
 

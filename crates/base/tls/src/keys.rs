@@ -59,13 +59,12 @@ pub enum KeyFileError {
 }
 
 /// Reads a file of keys as GnuTLS's `psktool` writes it: one line `name:key` for each client, with the key in
-/// hexadecimal digits. Ignores empty lines, lines that begin with `#`, and a byte order mark at the start.
+/// hexadecimal digits. Ignores empty lines, and those that begin with `#`.
 ///
 /// # Errors
 /// [`KeyFileError`], with the line number but nothing of the key.
 pub fn read_keys(text: &str) -> Result<Vec<PresharedKey>, KeyFileError> {
     let mut keys: Vec<PresharedKey> = Vec::new();
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -288,8 +287,6 @@ mod tests {
         assert_eq!(keys[0].secret[..3], [0, 0x11, 0x22]);
         assert_eq!((keys[1].identity.as_str(), keys[1].secret.len()), ("bob:x", 17));
         assert!(!format!("{keys:?}").contains("11"), "keys are not shown");
-        let marked = read_keys("\u{feff}alice:00112233445566778899aabbccddeeff\r\n").unwrap();
-        assert_eq!(marked[0].identity, "alice");
     }
 
     #[test]

@@ -16,9 +16,9 @@ const HEAD_BYTES: usize = MAGIC.len() + 1 + size_of::<DataKeyId>() + size_of::<K
 /// The length of the key in a key file.
 pub const KEY_BYTES: usize = 32;
 
-/// Reads a key file, for volumes or for a repository: 64 hexadecimal digits, and what an editor may put around them.
+/// Reads a key file, for volumes or for a repository: 64 hexadecimal digits, with any white space around them.
 pub fn parse_key_file(text: &[u8], into: &mut [u8; KEY_BYTES]) -> Option<()> {
-    hex::decode_into(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii(), into)
+    hex::decode_into(text.trim_ascii(), into)
 }
 
 /// The name of a key that wraps data keys. It is safe as a file's name, as an argument, and as a key in a Secret.
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn a_key_file_survives_an_editor_but_nothing_else_passes_for_one() {
         let (digits, mut key) = ("0f".repeat(32), [0; KEY_BYTES]);
-        parse_key_file(format!("\u{feff} {}\r\n", digits.to_uppercase()).as_bytes(), &mut key).unwrap();
+        parse_key_file(format!(" {}\r\n", digits.to_uppercase()).as_bytes(), &mut key).unwrap();
         assert_eq!(key, [0x0f; KEY_BYTES]);
         let (long, letters, signs) =
             (format!("{digits}00"), digits.replace('f', "g"), digits.replace('0', "+"));

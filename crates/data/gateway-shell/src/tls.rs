@@ -80,25 +80,23 @@ fn stamps(source: &TlsCredentials) -> Vec<Stamp> {
 }
 
 fn read(source: &TlsCredentials) -> Result<Server, CredentialsError> {
-    let bytes = |path: &Path| {
-        quoin_input::read_armored(path).map_err(|error| CredentialsError::File(path.to_owned(), error))
+    let text = |path: &Path| {
+        quoin_input::read_text(path).map_err(|error| CredentialsError::File(path.to_owned(), error))
     };
     match source {
         TlsCredentials::Certificate { certificate, key, clients, client_ca } => {
-            let client_ca = client_ca.as_deref().map(bytes).transpose()?;
-            let (certificate, key) = (bytes(certificate)?, bytes(key)?);
+            let client_ca = client_ca.as_deref().map(text).transpose()?;
+            let (certificate, key) = (text(certificate)?, text(key)?);
             Ok(Server::with_certificate(
-                &certificate,
-                &key,
+                certificate.as_bytes(),
+                key.as_bytes(),
                 *clients,
-                client_ca.as_deref().map(Vec::as_slice),
+                client_ca.as_deref().map(String::as_bytes),
             )?)
         }
         TlsCredentials::Keys(path) => {
-            let text =
-                quoin_input::read_text(path).map_err(|error| CredentialsError::File(path.clone(), error))?;
-            let keys =
-                quoin_tls::read_keys(&text).map_err(|error| CredentialsError::Keys(path.clone(), error))?;
+            let keys = quoin_tls::read_keys(&text(path)?)
+                .map_err(|error| CredentialsError::Keys(path.clone(), error))?;
             Ok(Server::with_keys(&keys)?)
         }
     }

@@ -47,7 +47,9 @@ impl Certificate {
         let [chain, key] = files
             .each_ref()
             .map(|path| quoin_identity::read_file(path).map_err(|error| Trouble::new(error.to_string())));
-        Ok(quoin_tls::server_config(&chain?, &key?).map_err(|error| Trouble::new(error.to_string()))?.into())
+        Ok(quoin_tls::server_config(chain?.as_bytes(), key?.as_bytes())
+            .map_err(|error| Trouble::new(error.to_string()))?
+            .into())
     }
 
     fn acceptor(&self) -> TlsAcceptor {

@@ -98,7 +98,7 @@ impl Authority {
 
     /// Reads a CA's file.
     pub fn load(path: &Path) -> Result<Self, Error> {
-        Self::from_pem(&read_file(path)?).map_err(Error::in_file(path))
+        Self::from_pem(read_file(path)?.as_bytes()).map_err(Error::in_file(path))
     }
 
     /// Somebody else's CA may have constraints that our certificates do not meet.

@@ -48,7 +48,7 @@ impl IdentityFile {
 
     /// Reads a file.
     pub fn load(path: &Path) -> Result<Self, Error> {
-        Self::parse(&read_file(path)?).map_err(Error::in_file(path))
+        Self::parse(read_file(path)?.as_bytes()).map_err(Error::in_file(path))
     }
 
     /// Its credentials, if it has a certificate, and its trust.
@@ -93,8 +93,8 @@ pub(crate) fn to_pem(tag: &str, contents: &[u8]) -> String {
 }
 
 /// Reads a file with PEM or a token.
-pub fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
-    quoin_input::read_armored(path).map_err(|source| Error::File {
+pub fn read_file(path: &Path) -> Result<Zeroizing<String>, Error> {
+    quoin_input::read_text(path).map_err(|source| Error::File {
         action: "read",
         path: path.to_owned(),
         source,

@@ -59,8 +59,8 @@ impl Token {
         Zeroizing::new(format!("{}{}", Self::PREFIX, URL_SAFE_NO_PAD.encode(&bytes)))
     }
 
-    /// Finds the token in what was saved or pasted. Editors, mail and Windows may have broken it into lines or added the
-    /// zeros of UTF-16, and it may stand in quotes, in a command, or in the whole output of the command that made it.
+    /// Finds the token in what was saved or pasted. Editors and mail may have broken it into lines, and it may
+    /// stand in quotes, in a command, or in the whole output of the command that made it.
     pub fn parse(text: &[u8]) -> Result<Self, TokenError> {
         let (joined, ends) = join_words(text);
         let prefix = Self::PREFIX.as_bytes();
@@ -95,9 +95,9 @@ impl Token {
 fn join_words(text: &[u8]) -> (Zeroizing<Vec<u8>>, Vec<usize>) {
     let mut joined = Zeroizing::new(Vec::with_capacity(text.len()));
     let mut ends = Vec::new();
-    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_\0".contains(byte));
+    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_".contains(byte));
     for word in words.filter(|word| !word.is_empty()) {
-        joined.extend(word.iter().filter(|byte| **byte != 0));
+        joined.extend_from_slice(word);
         ends.push(joined.len());
     }
     (joined, ends)

@@ -50,7 +50,7 @@ pub(crate) async fn run(args: LoginArgs) -> Result<(), Failure> {
 /// Comes before the token is used up. The variable that names the file may well name a CA's.
 fn check_writable(path: &Path) -> Result<(), Failure> {
     match read_file(path) {
-        Ok(text) if IdentityFile::is_one(&text) => Ok(write_private(path, &text, true)?),
+        Ok(text) if IdentityFile::is_one(text.as_bytes()) => Ok(write_private(path, text.as_bytes(), true)?),
         Ok(_) => Err(Failure::failed(format!("{} exists, and is not an identity file", path.display()))
             .hint("name another file with --identity")),
         Err(error) if error.is_missing() => Ok(IdentityFile::generate()?.save(path)?),

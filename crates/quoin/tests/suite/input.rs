@@ -125,6 +125,7 @@ fn a_mistake_that_cannot_be_seen_is_named_and_a_long_line_is_not_repeated() {
         ("log\u{a0}= 'warn'".to_owned(), "line 2, which has an unusual kind of space"),
         ("\u{200b}log = 'warn'".to_owned(), "line 2, which has an invisible character"),
         ("log = “warn”".to_owned(), "line 2, which has curly quotes"),
+        ("l\0o\0g\0".to_owned(), "line 2, which has zeros"),
         ("x".repeat(100_000), "line 2"),
     ] {
         fs::write(dir.path().join("role.toml"), format!("# pasted\n{line}\n")).unwrap();

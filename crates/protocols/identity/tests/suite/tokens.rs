@@ -13,8 +13,7 @@ fn a_token_survives_editors_mail_and_windows() {
     let token = token();
     let text = token.to_text().to_string();
     let wrapped = text.as_bytes().chunks(72).collect::<Vec<_>>().join(&b"\r\n"[..]);
-    let utf_16 = format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for saved in [format!("\u{feff} \"{text}\"\n\n").into_bytes(), wrapped, utf_16] {
+    for saved in [format!("\u{feff} \"{text}\"\n\n").into_bytes(), wrapped] {
         assert_eq!(Token::parse(&saved), Ok(token.clone()));
     }
 }

@@ -64,16 +64,16 @@ impl Invitation {
         let text =
             read_file(token).map_err(|error| JoinError::new(error, if ca.is_none() { hint } else { "" }))?;
         if let Some(ca) = ca {
-            let trust = Trust::from_pem(&read_file(ca)?)
+            let trust = Trust::from_pem(read_file(ca)?.as_bytes())
                 .map_err(|error| JoinError::new(format!("{}: {error}", ca.display()), ""))?;
-            let service_account = String::from_utf8_lossy(&text).trim().to_owned();
+            let service_account = text.trim().to_owned();
             return Ok(Self {
                 request: v1::JoinRequest { service_account, ..Default::default() },
                 trust,
                 managers: Vec::new(),
             });
         }
-        Token::parse(&text).and_then(Self::of).map_err(|error| {
+        Token::parse(text.as_bytes()).and_then(Self::of).map_err(|error| {
             JoinError::new(format!("{}: {error}", token.display()), "copy the whole token again")
         })
     }

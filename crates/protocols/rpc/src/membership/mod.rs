@@ -120,14 +120,14 @@ pub fn share(path: PathBuf, security: Security) {
     let mut look = move || {
         let read = quoin_identity::read_file(&path);
         let text = match &read {
-            Ok(text) => text.to_vec(),
+            Ok(text) => text.as_bytes().to_vec(),
             Err(error) if error.is_missing() => Vec::new(),
             Err(error) => error.to_string().into_bytes(),
         };
         if std::mem::replace(&mut last, text) == last {
             return;
         }
-        match read.and_then(|text| IdentityFile::parse(&text)?.open()) {
+        match read.and_then(|text| IdentityFile::parse(text.as_bytes())?.open()) {
             Ok((None, _)) => {}
             Ok(opened) => security.set(opened),
             Err(error) => tracing::warn!(file = %path.display(), %error, "the identity cannot be used"),

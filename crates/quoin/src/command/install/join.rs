@@ -242,7 +242,7 @@ fn check_cluster(record: &Record, token: &Token) -> Result<(), Failure> {
 /// `None` if the input is empty.
 fn read_token(file: Option<&Path>) -> Result<Option<Token>, Failure> {
     let text = match file.filter(|path| *path != Path::new("-")) {
-        Some(path) => read_file(path)?.to_vec(),
+        Some(path) => read_file(path)?.as_bytes().to_vec(),
         None => read_input().map_err(cannot("read", Path::new("standard input")))?,
     };
     if text.trim_ascii().is_empty() {
@@ -258,5 +258,6 @@ fn read_input() -> io::Result<Vec<u8>> {
     if stdin.is_terminal() {
         return paste::ask(&stdin);
     }
-    quoin_input::read_stream(stdin, quoin_input::TEXT_BYTES_MAX).map(|text| text.to_vec())
+    let bytes = quoin_input::read_stream(stdin, quoin_input::TEXT_BYTES_MAX)?;
+    Ok(quoin_input::text(&bytes)?.as_bytes().to_vec())
 }
