@@ -1,7 +1,6 @@
 //! The loop that falls back to an earlier backup when the chosen one lacks objects. That is marked as damaged in the
 //! caller's own listing, so the next plan has another.
 
-use crate::Caller;
 use quoin_backup::{Backup, JobId, Series};
 use quoin_mover::Listed;
 use std::collections::BTreeMap;
@@ -11,7 +10,7 @@ pub(crate) const PASSES_MAX: usize = 32;
 
 /// The backups that were found to be incomplete.
 #[derive(Default, Debug)]
-pub(crate) struct Passes {
+pub struct Passes {
     made: BTreeMap<Series, usize>,
     /// The backups of each request that has failed for that reason in the current attempt, with its message.
     found: Vec<(Vec<(Series, JobId)>, String)>,
@@ -23,13 +22,13 @@ impl Passes {
         !backup.is_damaged && self.made.get(&series).is_none_or(|made| *made < PASSES_MAX)
     }
 
-    /// Has these backups passed over if their use has ended because objects are lacking.
-    pub(crate) fn note<C: Caller>(&mut self, tried: Vec<(Series, JobId)>, error: Option<&C::Error>) {
-        self.found.extend(error.and_then(C::lacking).map(|message| (tried, message.to_owned())));
+    /// Has these backups passed over if their use has ended because objects are `lacking`, which that message says.
+    pub fn note(&mut self, tried: Vec<(Series, JobId)>, lacking: Option<&str>) {
+        self.found.extend(lacking.map(|message| (tried, message.to_owned())));
     }
 
     /// Returns whether any of them was marked.
-    pub(crate) fn mark(&mut self, all: &mut [Listed], tried: &[(Series, JobId)]) -> bool {
+    fn mark(&mut self, all: &mut [Listed], tried: &[(Series, JobId)]) -> bool {
         let mut has_marked = false;
         for listed in all.iter_mut().filter(|one| tried.iter().any(|(series, _)| *series == one.series)) {
             let series = listed.series;
@@ -46,8 +45,8 @@ impl Passes {
 }
 
 /// Repeats an attempt, which makes a plan and tries it, until it finds no further backup to pass over.
-pub(crate) async fn until_whole<L: AsMut<[Listed]> + ?Sized, T>(
-    caller: &impl Caller,
+pub async fn until_whole<L: AsMut<[Listed]> + ?Sized, T>(
+    warn: impl Fn(&str),
     listed: &mut L,
     mut attempt: impl AsyncFnMut(&L, &mut Passes) -> T,
 ) -> T {
@@ -60,7 +59,7 @@ pub(crate) async fn until_whole<L: AsMut<[Listed]> + ?Sized, T>(
             return ended;
         }
         for (_, message) in found {
-            caller.warn(&format!("{message}; it is passed over"));
+            warn(&format!("{message}; it is passed over"));
         }
     }
 }

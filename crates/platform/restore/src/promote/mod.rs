@@ -194,7 +194,8 @@ async fn promote_to_whole<'a, C: Caller>(
 ) -> Result<Vec<Choice<'a>>, C::Error> {
     let members = Vec::from_iter(unit.iter().map(|choice| choice.status));
     let mut confirmed = Some(unit);
-    until_whole(caller, listings, async |listings, passes| {
+    let warn = |text: &str| caller.warn(text);
+    until_whole(warn, listings, async |listings, passes| {
         let unit = if let Some(unit) = confirmed.take() {
             unit
         } else {
@@ -209,7 +210,7 @@ async fn promote_to_whole<'a, C: Caller>(
         });
         let ended = promote(v1::PromoteStandbysRequest { choices: choices.collect(), force }).await;
         let tried = unit.iter().filter_map(|choice| choice.listed_as).collect();
-        passes.note::<C>(tried, ended.as_ref().err().filter(|_| force));
+        passes.note(tried, ended.as_ref().err().filter(|_| force).and_then(C::lacking));
         ended.map(|()| unit)
     })
     .await
