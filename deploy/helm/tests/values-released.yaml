@@ -1,15 +1,21 @@
-# Every value of 0.4.0, which has all those of earlier releases, with its default. Later charts must accept all of them,
-# and keep the defaults, except for the sidecars' tags.
+# Every value of the last release, 0.5.0, with its default. The chart must accept all of them, and keep the defaults,
+# except for the sidecars' tags.
 image:
   repository: localhost/quoin
   tag: ""
+  digest: ""
+  architectures: []
   pullPolicy: IfNotPresent
   pullSecrets: []
+releaseDigests: {}
 clusterName: ""
 dataDir: /var/lib/quoin
 kubeletDir: /var/lib/kubelet
 useControlPlane: auto
 hostNetwork: false
+dataNetwork: ""
+podAnnotations: {}
+ioFlusher: false
 ipv6: false
 priorityQuota: true
 identity:
@@ -36,12 +42,14 @@ storage:
     size: 100Gi
   names: {}
   zoneLabel: topology.kubernetes.io/zone
+  canary: false
   settings: {}
   priorityClassName: system-node-critical
   nodeSelector: {}
   tolerations: []
   resources:
     requests: {cpu: 100m, memory: 512Mi}
+pools: {}
 gateway:
   settings: {}
   resources:
@@ -78,10 +86,17 @@ storageClass:
   durability: flush
   fsType: ext4
   encrypt: ""
+  zones: []
+returning:
+  repository: ""
+  site: ""
+  policy: ""
+  default: false
 shares: {}
 shareImage:
   repository: ""
   tag: ""
+  digest: ""
 encryption:
   secret: ""
 backup:
@@ -99,6 +114,7 @@ snapshots:
   enabled: auto
   createClasses: true
   default: false
+  deleteLeftovers: false
   metadataSecret: ""
   metadataAuthority: ""
 console:
@@ -122,6 +138,9 @@ sidecars:
     csi-resizer: v2.2.1
     csi-snapshot-metadata: v1.1.0
     csi-snapshotter: v8.6.0
+  olderTags:
+    csi-provisioner: v5.3.0
+    csi-resizer: v1.14.0
   resources:
     requests: {cpu: 20m, memory: 32Mi}
 networkPolicy:

@@ -22,13 +22,10 @@ pub(super) fn check(
     for container in containers(workload).filter(|container| text(&container["image"]).contains("/quoin:")) {
         let mut variables = variables(workload, container)?;
         check_machine(container, &variables)?;
-        // The pod's files are not here. Versions before 0.4.0 would refuse the flag, but ignore the variable.
+        // The pod's files are not here.
         variables.insert("QUOIN_SETTINGS_ONLY", "true".to_owned());
         if let Some(files) = variables.get_mut("QUOIN_CA") {
             *files = ca.display().to_string();
-        }
-        if container["command"].is_array() && container["args"].is_array() {
-            check_script(container, &variables, program)?;
         }
         for line in lines(container, &variables, mover_config)? {
             workspace::output(Command::new(program).args(&line).env_clear().envs(&variables))
@@ -47,16 +44,6 @@ fn check_machine(container: &Value, variables: &Variables<'_>) -> Result<(), Str
     let has_variable =
         variables.get("QUOIN_MACHINE").is_some_and(|name| Some(name) == variables.get("NODE_NAME"));
     ensure(!is_role || has_flag || has_variable, &format!("the {role} is not told its machine"))
-}
-
-/// Runs a container's shell script that passes its arguments on to `quoin`.
-fn check_script(container: &Value, variables: &Variables<'_>, program: &Path) -> Result<(), String> {
-    let mut shell = Command::new("/bin/sh");
-    for word in items(&container["command"]).skip(1).chain(items(&container["args"])) {
-        shell.arg(expand(text(word), variables)?);
-    }
-    shell.arg("--check-config").env_clear().envs(variables).env("PATH", program.parent().unwrap_or(program));
-    workspace::output(&mut shell).map(drop)
 }
 
 /// The arguments of the container and of its probes, each with a last one that keeps the program from acting.

@@ -12,25 +12,24 @@ use std::process::Command;
 const MEMBERS: [&str; 8] =
     ["console", "storage-node", "gateway", "mover", "controller", "node", "operator", "drill"];
 
-/// Checks the chart with its defaults, and with the values that an upgrade with `--reuse-values` lacks.
+/// Checks the chart with its defaults, and without identities.
 pub(super) fn check_rendering() -> Result<(), String> {
     let render = |value: &str| workspace::output(helm("template", VERSIONS[0]).args(["--set", value]));
     let secure = render("identity.enabled=true")?;
     ensure(secure == render("identity.enabled=true")?, "the chart does not render identically twice")?;
     ensure(!secure.contains("helm.sh/hook"), "the chart has a hook")?;
     ensure(secure.contains("QUOIN_CA"), "the managers have no CA")?;
-    ensure(secure == render("identity=null")?, "older values do not get the default identity")?;
     let open = render("identity.enabled=false")?;
     let traces = ["QUOIN_CA", "QUOIN_JOIN", "QUOIN_IDENTITY", "quoin-ca", "tokenreviews"];
     ensure(!traces.iter().any(|trace| open.contains(trace)), "identity.enabled=false leaves something on")
 }
 
-/// Makes a CA that stands for those of the managers' pods. An older program cannot, and needs none.
-pub(super) fn write_ca(program: &Path, file: &Path) {
+/// Makes a CA that stands for those of the managers' pods.
+pub(super) fn write_ca(program: &Path, file: &Path) -> Result<(), String> {
     if !file.exists() {
-        let mut init = Command::new(program);
-        let _ = workspace::output(init.args(["identity", "init", "--to"]).arg(file).env_clear());
+        workspace::output(Command::new(program).args(["identity", "init", "--to"]).arg(file).env_clear())?;
     }
+    Ok(())
 }
 
 pub(super) fn check(objects: &[Value]) -> Result<(), String> {

@@ -96,7 +96,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
         serde_json::from_str(&workspace::output(&mut validate)?).map_err(at(scratch))?;
     let (config, mut accepted) = (backups::write_config(&objects, scratch)?, 0);
     let ca = scratch.join("ca.pem");
-    identity::write_ca(program, &ca);
+    identity::write_ca(program, &ca)?;
     for workload in objects.iter().filter(|object| object["spec"]["template"].is_object()) {
         let named = |reason| format!("{}: {reason}", workload["metadata"]["name"]);
         pods::check(workload).map_err(named)?;

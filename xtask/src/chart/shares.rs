@@ -40,8 +40,7 @@ pub(super) fn check_values() -> Result<(), String> {
     let render = |value: &str| {
         workspace::output(template().args(["--show-only=templates/shares.yaml", "--set", value]))
     };
-    // Values from an older version of the chart lack `shareImage`.
-    ensure(render("shareImage=null")? == render("image.tag=next")?, "a new Quoin changes the shares")
+    ensure(render("image.tag=this")? == render("image.tag=next")?, "a new Quoin changes the shares")
 }
 
 pub(super) fn is_server(object: &Value) -> bool {

@@ -82,12 +82,9 @@ fn check_group_snapshots() -> Result<(), String> {
 
 /// The classes for volumes and those for snapshots are turned off separately.
 fn check_classes() -> Result<(), String> {
-    for (value, expected) in [
-        ("storageClass.create=false", [0, 4, 1]),
-        ("snapshots.createClasses=false", [2, 0, 0]),
-        // Values from an older version of the chart lack it.
-        ("snapshots.createClasses=null", [2, 4, 1]),
-    ] {
+    for (value, expected) in
+        [("storageClass.create=false", [0, 4, 1]), ("snapshots.createClasses=false", [2, 0, 0])]
+    {
         let mut template = helm("template", VERSIONS[0]);
         template.args([OPTIONAL_APIS, "--set", value, "--values"]).arg(cases().join("values-backups.yaml"));
         let rendered = workspace::output(&mut template)?;
@@ -102,15 +99,12 @@ fn check_classes() -> Result<(), String> {
     Ok(())
 }
 
-/// The operator only deletes snapshots if it is told to, and never gets a flag that an older one would refuse.
+/// The operator only deletes snapshots if it is told to.
 fn check_leftovers() -> Result<(), String> {
-    for (value, deletes) in
-        [("enabled=auto", false), ("deleteLeftovers=null", false), ("deleteLeftovers=true", true)]
-    {
+    for (value, deletes) in [("enabled=auto", false), ("deleteLeftovers=true", true)] {
         let rendered =
             workspace::output(helm("template", VERSIONS[0]).arg(format!("--set=snapshots.{value}")))?;
-        let fits = rendered.contains("QUOIN_DELETE_LEFTOVERS") == deletes
-            && !rendered.contains("--delete-leftovers");
+        let fits = rendered.contains("QUOIN_DELETE_LEFTOVERS") == deletes;
         ensure(fits, &format!("the operator does not follow snapshots.{value}"))?;
     }
     Ok(())

@@ -1,7 +1,7 @@
-{{/* The repositories of backups by their names, as JSON. Values from an older version of the chart have no `backup`. */}}
+{{/* The repositories of backups by their names, as JSON. */}}
 {{- define "quoin.repositories" -}}
 {{- $all := dict -}}
-{{- range $name, $repository := (.Values.backup).repositories -}}
+{{- range $name, $repository := .Values.backup.repositories -}}
   {{- if $repository -}}
     {{- $_ := set $all $name $repository -}}
   {{- end -}}

@@ -1,16 +1,13 @@
-{{/*
-Not empty if the pods get identities. Values from an older version of the chart have no `identity`, and get the default.
-All of it is set with variables, which an older image ignores.
-*/}}
+{{/* Not empty if the pods get identities. */}}
 {{- define "quoin.secure" -}}
-{{- if ne (toString (.Values.identity).enabled) "false" -}}
+{{- if ne (toString .Values.identity.enabled) "false" -}}
 true
 {{- end -}}
 {{- end -}}
 
 {{/* The names of the CAs' Secrets, with commas. */}}
 {{- define "quoin.caSecrets" -}}
-{{ (.Values.identity).caSecrets | default (list "quoin-ca") | join "," }}
+{{ .Values.identity.caSecrets | default (list "quoin-ca") | join "," }}
 {{- end -}}
 
 {{/* Those that the managers create if they are missing. Any other may be one that cert-manager is about to create. */}}

@@ -147,8 +147,7 @@ env:
 
 {{/*
 Follows a container's variables. Takes how long it keeps serving when its machine shuts down: gateways and storage
-nodes must outlast the attach daemon. Only kubelet runs the hook, so the process can tell a replacement from that. An
-older image ignores a variable, but would refuse a flag.
+nodes must outlast the attach daemon. Only kubelet runs the hook, so the process can tell a replacement from that.
 */}}
 {{- define "quoin.shutdown" }}
   - {name: QUOIN_SHUTDOWN_WAIT, value: {{ . }}}

@@ -11,8 +11,8 @@
 
 {{/* The tag does not follow Quoin's version, so that an upgrade leaves the servers running. */}}
 {{- define "quoin.shareImage" -}}
-{{ (.Values.shareImage).repository | default (print .Values.image.repository "-nfs") }}
-{{- include "quoin.tagOrDigest" (list . .Values.shareImage ((.Values.shareImage).tag | default "2")) }}
+{{ .Values.shareImage.repository | default (print .Values.image.repository "-nfs") }}
+{{- include "quoin.tagOrDigest" (list . .Values.shareImage (.Values.shareImage.tag | default "2")) }}
 {{- end -}}
 
 {{/* With the name `quoin`, the servers would fall under Quoin's own NetworkPolicy, and be admitted by it. */}}

@@ -66,7 +66,6 @@ spec:
             {{- if $secure }}
             - {name: QUOIN_IDENTITY, value: /identity/identity.pem}
             {{- end }}
-            {{- /* An older image ignores a variable, but would refuse a flag. */}}
             {{- if .Values.snapshots.deleteLeftovers }}
             - {name: QUOIN_DELETE_LEFTOVERS, value: "true"}
             {{- end }}

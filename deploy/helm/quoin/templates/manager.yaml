@@ -43,15 +43,6 @@ spec:
         - name: ca
           {{- include "quoin.container" (list . .Values.manager) | nindent 10 }}
             - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
-          # An upgrade keeps a user's image.tag, and an older program takes this command for bad usage.
-          command:
-            - sh
-            - -c
-            - |
-              quoin csi ca --help >/dev/null 2>&1
-              if [ $? = 2 ]; then echo "This image has no identities, so the cluster is open."; exit 0; fi
-              exec quoin "$@"
-            - sh
           args:
             - csi
             - ca
@@ -70,7 +61,6 @@ spec:
         - name: manager
           {{- include "quoin.container" (list . .Values.manager) | nindent 10 }}
             - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
-            # An older image ignores this variable, but would refuse the flag.
             - {name: QUOIN_MACHINE, value: "$(NODE_NAME)"}
             # For commands in `kubectl exec`. The first address needs no DNS.
             - name: QUOIN_MANAGER

@@ -79,7 +79,6 @@ spec:
         - name: mover
           {{- include "quoin.container" (list . $backup) | nindent 10 }}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-            # An older image ignores this variable, but would refuse the flag.
             - {name: QUOIN_MACHINE, value: "$(NODE_NAME)"}
             # For commands in `kubectl exec`.
             - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}

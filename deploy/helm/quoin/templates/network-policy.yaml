@@ -20,7 +20,7 @@ spec:
     # The sidecar for changed blocks checks its callers' tokens.
     - ports: [{port: 7460}]
     {{- end }}
-    {{- if and (.Values.console).enabled ((.Values.console).ingress).host }}
+    {{- if and .Values.console.enabled (.Values.console.ingress).host }}
     # The console shows nothing without a login.
     - ports: [{port: 7480}]
     {{- end }}

@@ -3,7 +3,7 @@
 {{- $kubelet := clean .Values.kubeletDir -}}
 {{- $plugin := print $kubelet "/plugins/csi.quoin.io" -}}
 {{- $localDirs := include "quoin.localDirs" . | fromJson -}}
-{{- $keys := (.Values.encryption).secret -}}
+{{- $keys := .Values.encryption.secret -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

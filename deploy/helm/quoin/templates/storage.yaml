@@ -110,7 +110,6 @@ spec:
             - --managers={{ include "quoin.managers" $ }}
             # Two pods on one machine get the same directory.
             - --data-dir=/data/$(POD_NAME)
-            {{- /* Unlike a variable, a flag stops an older image, which would put the disk into the default pool. */}}
             {{- with $set.pool }}
             - --pool={{ . }}
             {{- end }}
