@@ -16,6 +16,11 @@ pub(crate) fn program() -> PathBuf {
     dir().join("quoin")
 }
 
+/// The archive with the release's Markdown.
+pub(crate) fn manual() -> PathBuf {
+    workspace::root().join("tests/data/released").join(COMMIT).join("manual.tar.zst")
+}
+
 fn dir() -> PathBuf {
     workspace::target().join("released").join(COMMIT)
 }

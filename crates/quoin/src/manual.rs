@@ -1,4 +1,5 @@
-//! Checks the manual's commands and configuration files against the program. `tests/e2e/manual.rs` runs some of them.
+//! Checks the commands and configuration files in the manual, and in that of the last release, against the program.
+//! `tests/e2e/manual.rs` runs some of them.
 
 use crate::cli::{parse, program};
 use crate::options::gateway::GatewayOptions;
@@ -11,8 +12,17 @@ use clap::Args;
 use quoin_gateway_shell::ListenAddress;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
+
+const RELEASED_MANUAL: &str = "tests/data/released/d345549f/manual.tar.zst";
+/// What the last release's manual shows, and the program refuses: words from the refusal, and why users gain by that. Each
+/// needs an upgrade step in the changelog.
+const UPGRADE_STEPS: &[(&str, &str)] = &[];
+
+/// The name and the text of each page.
+type Pages = Vec<(String, String)>;
 
 fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
@@ -22,8 +32,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(in_repository(path)).unwrap()
 }
 
-/// The name and the text of each page.
-fn pages() -> Vec<(String, String)> {
+fn pages() -> Pages {
     let list = |dir: String| {
         let entries = fs::read_dir(in_repository(&dir)).unwrap();
         entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().display()))
@@ -32,6 +41,16 @@ fn pages() -> Vec<(String, String)> {
     let others = ["README.md", "SECURITY.md", "deploy/README.md"].map(str::to_owned);
     let names = list("docs".to_owned()).chain(in_folders).chain(others);
     names.filter(|name| name.ends_with(".md")).map(|name| (name.clone(), read(&name))).collect()
+}
+
+fn released_pages() -> Pages {
+    let file = File::open(in_repository(RELEASED_MANUAL)).unwrap();
+    let mut archive = tar::Archive::new(zstd::Decoder::new(file).unwrap());
+    let pages = archive.entries().unwrap().map(Result::unwrap).map(|entry| {
+        let name = format!("{} of the last release", entry.path().unwrap().display());
+        (name, io::read_to_string(entry).unwrap())
+    });
+    pages.collect()
 }
 
 /// The examples of a page that are in this language.
@@ -65,10 +84,10 @@ fn commands_of(page: &str) -> Vec<Vec<String>> {
 }
 
 /// The commands of all pages, each with its page's name.
-fn shell_commands() -> Vec<(String, Vec<String>)> {
+fn shell_commands(pages: &Pages) -> Vec<(String, Vec<String>)> {
     let mut commands = Vec::new();
-    for (name, page) in pages() {
-        commands.extend(commands_of(&page).into_iter().map(|words| (name.clone(), words)));
+    for (name, page) in pages {
+        commands.extend(commands_of(page).into_iter().map(|words| (name.clone(), words)));
     }
     commands
 }
@@ -83,19 +102,9 @@ fn for_quoin(words: &[String]) -> Option<&[String]> {
 }
 
 #[test]
-fn the_pages_that_released_versions_name_exist() {
-    let list = read("tests/data/released/pages.txt");
-    let pages = list.lines().filter(|line| !line.starts_with('#'));
-    assert_eq!(Vec::from_iter(pages.filter(|page| !in_repository(page).is_file())), [""; 0]);
-}
-
-#[test]
 fn the_index_lists_every_page() {
     let index = read("docs/README.md");
-    let is_missing = |name: &str| {
-        // That folder only says where pages have moved.
-        name != "README.md" && !name.starts_with("operations/") && !index.contains(&format!("]({name})"))
-    };
+    let is_missing = |name: &str| name != "README.md" && !index.contains(&format!("]({name})"));
     let mut names = Vec::from_iter(pages().into_iter().map(|(name, _)| name));
     names.retain(|name| name.strip_prefix("docs/").is_some_and(is_missing));
     assert_eq!(names, [""; 0]);
@@ -112,28 +121,27 @@ fn commands_are_found_in_every_kind_of_example() {
     assert_eq!(found, ["a b", "d", "e", "f", "g", "h", "i"]);
 }
 
-#[test]
-fn every_example_of_the_command_line_is_accepted() {
+fn refused_examples(pages: &Pages) -> Vec<String> {
     let mut cli = program();
     let mut accepted = 0;
     let mut refused = Vec::new();
-    for (page, words) in shell_commands() {
+    for (page, words) in shell_commands(pages) {
         let Some(words) = for_quoin(&words) else { continue };
         match parse(&mut cli, &Vec::from_iter(words.iter().map(OsString::from))) {
             Err(error) if error.use_stderr() => refused.push(format!("{page}: {error}")),
             _ => accepted += 1,
         }
     }
-    assert!(refused.is_empty() && accepted > 150, "{accepted} were accepted\n{}", refused.join("\n"));
+    assert!(accepted > 150, "only {accepted} were accepted\n{}", refused.join("\n"));
+    refused
 }
 
 /// Commands in the text have placeholders, and leave out arguments.
-#[test]
-fn commands_and_flags_in_the_text_exist() {
+fn unknown_in_the_text(pages: &Pages) -> Vec<String> {
     let mut cli = program();
     cli.build();
     let (mut checked, mut unknown) = (0, Vec::new());
-    for (name, page) in pages() {
+    for (name, page) in pages {
         let prose: String = page.split("```").step_by(2).collect();
         for line in prose.split('`').skip(1).step_by(2).filter_map(|code| code.strip_prefix("quoin ")) {
             let mut command = &cli;
@@ -156,12 +164,33 @@ fn commands_and_flags_in_the_text_exist() {
             }
         }
     }
-    assert!(unknown.is_empty() && checked > 100, "{checked} words were checked\n{}", unknown.join("\n"));
+    assert!(checked > 100, "only {checked} words were checked");
+    unknown
+}
+
+fn mistakes(pages: &Pages) -> Vec<String> {
+    [refused_examples(pages), unknown_in_the_text(pages)].concat()
+}
+
+#[test]
+fn every_command_of_the_manual_is_accepted() {
+    let found = mistakes(&pages());
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn every_command_of_the_last_releases_manual_is_accepted_or_has_an_upgrade_step() {
+    let mut found = mistakes(&released_pages());
+    for (words, why) in UPGRADE_STEPS {
+        let excused = found.extract_if(.., |mistake| mistake.contains(words)).count();
+        assert!(excused > 0, "no command needs the upgrade step for `{words}`: {why}");
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]
 fn no_example_has_a_pattern_that_the_shell_cannot_expand() {
-    for (page, words) in shell_commands() {
+    for (page, words) in shell_commands(&pages()) {
         let glued = words.iter().find(|word| word.starts_with('-') && word.contains(['*', '~']));
         assert_eq!(glued, None, "{page}");
     }
@@ -172,7 +201,7 @@ fn no_example_has_a_pattern_that_the_shell_cannot_expand() {
 fn every_example_of_a_gateway_fits_its_socket_unit() {
     let (base, unit) = (read("deploy/config/gateway.toml"), read("deploy/systemd/quoin-gateway.socket"));
     let mut cases = vec![("deploy/config".to_owned(), String::new(), String::new())];
-    for (name, page) in pages() {
+    for (name, page) in [pages(), released_pages()].concat() {
         let drop_in: String = examples(&page, "ini").filter(|example| example.contains("[Socket]")).collect();
         let files = examples(&page, "toml").filter(|example| example.starts_with("# gateway.toml"));
         cases.extend(files.map(|file| (name.clone(), file.to_owned(), drop_in.clone())));

@@ -1,19 +1,27 @@
-//! Checks the manual's commands for Kubernetes against the chart. The program's own tests check their flags.
+//! Checks the commands for Kubernetes in the manual, and in that of the last release, against the chart. The program's own
+//! tests check their flags.
 
 use super::{VERSIONS, cases, ensure, helm, text};
+use crate::released;
 use crate::workspace::{self, at};
 use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
 
 const NAMESPACES: [&str; 2] = ["quoin-system", "velero"];
 /// Words of commands that read or write files. With the manual's alias, those would be the files of a manager's pod.
 const WITH_FILES: [&str; 5] = ["generate", "init", "export", "support-bundle", "--config"];
 
 /// `objects` has all that the chart can make.
-pub(super) fn check(objects: &[Value]) -> Result<(), String> {
-    let dir = workspace::root().join("docs");
+pub(super) fn check(objects: &[Value], scratch: &Path) -> Result<(), String> {
+    let last = scratch.join("released");
+    workspace::empty_dir(&last)?;
+    workspace::output(Command::new("tar").arg("-xf").arg(released::manual()).current_dir(&last))?;
     let mut checked = 0;
     let mut files = Vec::new();
-    crate::lint::list(&dir, &mut files).map_err(at(&dir))?;
+    for dir in [workspace::root().join("docs"), last.join("docs")] {
+        crate::lint::list(&dir, &mut files).map_err(at(&dir))?;
+    }
     for file in files.into_iter().filter(|file| file.extension().is_some_and(|end| end == "md")) {
         let page = workspace::read(&file)?.replace("\\\n", "");
         for line in commands(&page) {
@@ -21,7 +29,7 @@ pub(super) fn check(objects: &[Value]) -> Result<(), String> {
             checked += 1;
         }
     }
-    println!("{checked} commands in the manual fit the chart");
+    println!("{checked} commands in the manuals fit the chart");
     ensure(checked > 0, "the manual has no commands for Kubernetes")
 }
 

@@ -114,7 +114,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     }
     if has_everything {
         images::check_architectures(&objects)?;
-        manual::check(&objects)?;
+        manual::check(&objects, scratch)?;
     }
     if file.ends_with("values.yaml") {
         pods::check_defaults(&objects)?;
