@@ -80,7 +80,8 @@ impl Queries {
     /// The contexts that the queries name, each once, with their names.
     pub(crate) fn matching(&self, snapshots: &[ExportSnapshot]) -> Vec<(String, ContextKind)> {
         let changed = snapshots.iter().map(|snapshot| {
-            (format!("{NAMESPACE}{CHANGED_SINCE}{}", snapshot.name), ContextKind::ChangedSince(snapshot.key))
+            let name = format!("{NAMESPACE}{CHANGED_SINCE}{}", snapshot.name);
+            (name, ContextKind::ChangedSince(snapshot.key))
         });
         std::iter::once((ALLOCATION.to_owned(), ContextKind::Allocation))
             .chain(changed)
