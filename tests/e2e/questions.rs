@@ -113,6 +113,11 @@ fn answers_count_as_people_type_and_paste_them() {
         let mut reducing = Terminal::reducing(&roles, &volume);
         reducing.press(answer);
         assert_eq!(reducing.ends_with(code).contains("not confirmed"), code == 1, "{answer:?}");
+
+        let mut deleting = Terminal::start(&roles, "delete", &format!("quoin volume delete {volume}"));
+        deleting.until_shown(ASKED);
+        deleting.press(answer);
+        assert_eq!(deleting.ends_with(code).contains("not confirmed"), code == 1, "{answer:?}");
     }
 }
 

@@ -7,14 +7,14 @@ use quoin_api::v1::{Cause, ClusterStatus, FindingRank};
 /// `healthy` or how many problems there are, and then the lines about them.
 pub(super) fn render(status: &ClusterStatus, paint: Paint) -> String {
     let causes = &status.causes;
-    let mut lines = vec![summary(status.healthy, &causes, paint)];
+    let mut lines = vec![summary(status.healthy, causes, paint)];
     let repeats_first = |verdict: &str| {
         let verdict = verdict.trim_end_matches('.').to_lowercase();
         causes.first().is_some_and(|cause| cause.text.to_lowercase().starts_with(&verdict))
     };
     let verdict = status.verdict.as_ref().filter(|verdict| !repeats_first(&verdict.text));
     lines.extend(verdict.map(|verdict| format!("  {}", verdict.text)));
-    for cause in &causes {
+    for cause in causes {
         let mood = if is_warning(cause) { Mood::Watch } else { Mood::Bad };
         lines.push(format!("  {} {}", paint.mood(mood, "!"), cause.text));
         if !cause.advice.is_empty() {

@@ -114,7 +114,9 @@ pub(crate) fn a_status() -> v1::ClusterStatus {
         movers: Vec::new(),
         volumes: vec![a_volume()],
         healthy: false,
+        cluster_name: "shop".to_owned(),
         problems: vec!["node-3 is unreachable".to_owned()],
+        causes: vec![v1::Cause { text: "node-3 is unreachable".to_owned(), ..v1::Cause::default() }],
         raft_term: 4,
         ..v1::ClusterStatus::default()
     }

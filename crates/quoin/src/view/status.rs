@@ -129,10 +129,7 @@ fn push_section(text: &mut String, paint: Paint, title: &str, summary: &str, bod
 }
 
 fn cluster(status: &ClusterStatus, paint: Paint) -> String {
-    let id = match (status.cluster_name.as_str(), hex::encode(&status.cluster_id)) {
-        ("", id) => id,
-        (name, id) => format!("{name} ({id})"),
-    };
+    let id = format!("{} ({})", status.cluster_name, hex::encode(&status.cluster_id));
     let mut text = format!("{} {id}  {}", paint.heading("cluster"), causes::render(status, paint));
     if !status.secure {
         text.push_str(
@@ -269,12 +266,12 @@ mod tests {
     fn problems_come_before_everything_else() {
         let text = render(&a_status(), Paint::none());
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[0], format!("cluster {}  1 problem", "01".repeat(16)));
+        assert_eq!(lines[0], format!("cluster shop ({})  1 problem", "01".repeat(16)));
         assert_eq!(lines[1], "  ! node-3 is unreachable");
         assert!(text.contains("managers  2 of 2 reachable, the leader is manager 1 (term 4)"), "{text}");
         assert!(text.contains("storage nodes  2 of 3 online, 2 GiB used, 18 GiB free"), "{text}");
         assert!(text.contains("copies of vol1"), "{text}");
-        let healthy = ClusterStatus { healthy: true, problems: Vec::new(), ..a_status() };
+        let healthy = ClusterStatus { healthy: true, causes: Vec::new(), ..a_status() };
         assert!(render(&healthy, Paint::none()).lines().next().unwrap().ends_with("  healthy"));
     }
 

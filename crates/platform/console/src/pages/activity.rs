@@ -25,11 +25,7 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
         visit.last(&jobs, "The list of backup jobs").and_then(|jobs| backups::unfinished(jobs, None)),
     );
     if parts.is_empty() {
-        parts.push(if status.repairs.is_some() {
-            Part::empty("Nothing is being repaired, moved or backed up.")
-        } else {
-            Part::unknown()
-        });
+        parts.push(Part::empty("Nothing is being repaired, moved or backed up."));
     }
     let mut sections = vec![Section::new("In progress", parts)];
     let parts = visit

@@ -32,7 +32,7 @@ pub(crate) fn failure(error: &Error) -> Failure {
             "run `quoin detach --force {volume}`, which discards unwritten data, and attach it again"
         )),
         Error::Unconfirmed { .. } => Failure::unavailable(error.to_string())
-            .hint("upgrade the gateway; until then, requests wait"),
+            .hint("start a Quoin gateway at that address; until then, requests wait"),
         Error::OneConnectionOnly => failed.hint("attach it with --connections 1"),
         Error::DeviceInUse(_) => failed.hint("without --device, a free one is used"),
         Error::NoDevice(_) => {

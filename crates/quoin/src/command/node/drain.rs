@@ -40,8 +40,7 @@ async fn until_planned(client: &Client, node: Node) -> Result<Node, Failure> {
     let id = node.id.to_string();
     let planned = wait_until(async || {
         let node = lookup::get(client, &id).await?;
-        let is_open =
-            node.drain.as_ref().is_some_and(|drain| drain.copies > 0 && drain.planned == Some(false));
+        let is_open = node.drain.as_ref().is_some_and(|drain| drain.copies > 0 && !drain.planned());
         Ok((!is_open).then_some(node))
     });
     tokio::time::timeout(STUCK_MAX, planned).await.unwrap_or(Ok(node))
