@@ -1,6 +1,7 @@
 //! The loop that falls back to an earlier backup when the chosen one lacks objects. That is marked as damaged in the
 //! caller's own listing, so the next plan has another.
 
+use crate::Caller;
 use quoin_backup::{Backup, JobId, Series};
 use quoin_mover::Listed;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ pub(crate) const PASSES_MAX: usize = 32;
 
 /// The backups that were found to be incomplete.
 #[derive(Default, Debug)]
-pub struct Passes {
+pub(crate) struct Passes {
     made: BTreeMap<Series, usize>,
     /// The backups of each request that has failed for that reason in the current attempt, with its message.
     found: Vec<(Vec<(Series, JobId)>, String)>,
@@ -22,13 +23,13 @@ impl Passes {
         !backup.is_damaged && self.made.get(&series).is_none_or(|made| *made < PASSES_MAX)
     }
 
-    /// Has these backups passed over if their use has ended because objects are `lacking`, which that message says.
-    pub fn note(&mut self, tried: Vec<(Series, JobId)>, lacking: Option<&str>) {
-        self.found.extend(lacking.map(|message| (tried, message.to_owned())));
+    /// Has these backups passed over if their use has ended because objects are lacking.
+    pub(crate) fn note<C: Caller>(&mut self, tried: Vec<(Series, JobId)>, error: Option<&C::Error>) {
+        self.found.extend(error.and_then(C::lacking).map(|message| (tried, message.to_owned())));
     }
 
     /// Returns whether any of them was marked.
-    fn mark(&mut self, all: &mut [Listed], tried: &[(Series, JobId)]) -> bool {
+    pub(crate) fn mark(&mut self, all: &mut [Listed], tried: &[(Series, JobId)]) -> bool {
         let mut has_marked = false;
         for listed in all.iter_mut().filter(|one| tried.iter().any(|(series, _)| *series == one.series)) {
             let series = listed.series;
@@ -45,8 +46,8 @@ impl Passes {
 }
 
 /// Repeats an attempt, which makes a plan and tries it, until it finds no further backup to pass over.
-pub async fn until_whole<L: AsMut<[Listed]> + ?Sized, T>(
-    warn: impl Fn(&str),
+pub(crate) async fn until_whole<L: AsMut<[Listed]> + ?Sized, T>(
+    caller: &impl Caller,
     listed: &mut L,
     mut attempt: impl AsyncFnMut(&L, &mut Passes) -> T,
 ) -> T {
@@ -59,7 +60,7 @@ pub async fn until_whole<L: AsMut<[Listed]> + ?Sized, T>(
             return ended;
         }
         for (_, message) in found {
-            warn(&format!("{message}; it is passed over"));
+            caller.warn(&format!("{message}; it is passed over"));
         }
     }
 }

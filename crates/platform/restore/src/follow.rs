@@ -171,8 +171,7 @@ async fn rehearse_groups<C: Caller>(
     trial: impl AsyncFn(&Plan<'_>) -> Result<(), C::Error>,
 ) {
     let mut tried = BTreeSet::new();
-    let warn = |text: &str| caller.warn(text);
-    until_whole(warn, listed, async |listed, passes| {
+    until_whole(caller, listed, async |listed, passes| {
         for plan in
             plans.iter_mut().filter(|plan| plan.existing.is_none() && plan.backup.about.group.is_some())
         {
@@ -182,7 +181,7 @@ async fn rehearse_groups<C: Caller>(
             }
             let backup = (plan.series, plan.backup.id);
             if plan.backup.about.group.is_some() && tried.insert(backup) {
-                passes.note(vec![backup], trial(plan).await.as_ref().err().and_then(C::lacking));
+                passes.note::<C>(vec![backup], trial(plan).await.as_ref().err());
             }
         }
     })
@@ -203,14 +202,13 @@ async fn create_from_whole<C: Caller>(
     // Its group may lack the later ones.
     own.backups.retain(|one| one.id <= plan.backup.id);
     let mut ended: Result<(), C::Error> = Ok(());
-    let warn = |text: &str| caller.warn(text);
-    until_whole(warn, &mut [own], async |[own], passes| {
+    until_whole(caller, &mut [own], async |[own], passes| {
         if ended.is_err() {
             let Some(next) = newest(&own.backups) else { return };
             plan.backup.clone_from(next);
         }
         ended = create(plan).await;
-        passes.note(vec![(plan.series, plan.backup.id)], ended.as_ref().err().and_then(C::lacking));
+        passes.note::<C>(vec![(plan.series, plan.backup.id)], ended.as_ref().err());
     })
     .await;
     ended

@@ -22,4 +22,3 @@ pub mod returning;
 
 pub use caller::{Caller, Obstacle, Question};
 pub use claim_record::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL};
-pub use fallback::{Passes, until_whole};

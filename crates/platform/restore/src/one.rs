@@ -49,12 +49,10 @@ pub async fn carry_out<C: Caller, T>(
     for_restore(caller, listed);
     // Whoever names a backup gets no other.
     let may_fall_back = name == Description::LATEST && if_damaged == IfDamaged::PassOver;
-    let warn = |text: &str| caller.warn(text);
-    until_whole(warn, listed, async |listed, passes| {
+    until_whole(caller, listed, async |listed, passes| {
         let (series, backup) = choose(caller, listed, volume, name, if_damaged)?;
         let ended = attempt(series, backup, may_fall_back && passes.may_pass(series, backup)).await;
-        let lacking = ended.as_ref().err().and_then(C::lacking);
-        passes.note(vec![(series, backup.id)], lacking.filter(|_| may_fall_back));
+        passes.note::<C>(vec![(series, backup.id)], ended.as_ref().err().filter(|_| may_fall_back));
         ended
     })
     .await

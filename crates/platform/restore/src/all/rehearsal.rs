@@ -45,8 +45,7 @@ pub async fn rehearse<'a, C: Caller>(
         keep_before(listed, u64::try_from(before.as_millisecond()).unwrap_or(0));
     }
     let mut tried = BTreeMap::new();
-    let warn = |text: &str| caller.warn(text);
-    until_whole(warn, listed, async |listed, passes| -> Result<(), Question> {
+    until_whole(caller, listed, async |listed, passes| -> Result<(), Question> {
         let choices = make(listed, volumes, wish)?.choices;
         let new = choices.iter().filter_map(|choice| Some((choice, backup_of(choice)?)));
         let new = new.filter(|(choice, backup)| !tried.contains_key(&(choice.series, backup.id)));
@@ -54,7 +53,7 @@ pub async fn rehearse<'a, C: Caller>(
             .map(async |(choice, backup)| ((choice.series, backup.id), trial(choice, backup).await));
         let ended: Vec<_> = trials.buffered(AT_ONCE).collect().await;
         for (backup, result) in ended {
-            passes.note(vec![backup], result.as_ref().err().and_then(C::lacking));
+            passes.note::<C>(vec![backup], result.as_ref().err());
             tried.insert(backup, result);
         }
         Ok(())

@@ -194,8 +194,7 @@ async fn promote_to_whole<'a, C: Caller>(
 ) -> Result<Vec<Choice<'a>>, C::Error> {
     let members = Vec::from_iter(unit.iter().map(|choice| choice.status));
     let mut confirmed = Some(unit);
-    let warn = |text: &str| caller.warn(text);
-    until_whole(warn, listings, async |listings, passes| {
+    until_whole(caller, listings, async |listings, passes| {
         let unit = if let Some(unit) = confirmed.take() {
             unit
         } else {
@@ -210,7 +209,7 @@ async fn promote_to_whole<'a, C: Caller>(
         });
         let ended = promote(v1::PromoteStandbysRequest { choices: choices.collect(), force }).await;
         let tried = unit.iter().filter_map(|choice| choice.listed_as).collect();
-        passes.note(tried, ended.as_ref().err().filter(|_| force).and_then(C::lacking));
+        passes.note::<C>(tried, ended.as_ref().err().filter(|_| force));
         ended.map(|()| unit)
     })
     .await

@@ -2,6 +2,7 @@
 
 use super::{Claim, SITE_LABEL};
 use crate::all::{Candidate, Wish, backup_for, candidates, instants, survivors};
+use crate::fallback::Passes;
 use crate::listing::describe;
 use crate::{Obstacle, Question};
 use quoin_api::v1::Volume;
@@ -12,6 +13,7 @@ use quoin_mover::{Listed, latest};
 #[derive(Debug)]
 pub struct Backups {
     listed: Vec<Listed>,
+    passes: Passes,
 }
 
 /// The backup to restore.
@@ -70,7 +72,7 @@ impl Backups {
             |one: &&Listed| is_of(claim, one) || (grouped.contains(&one.series.cluster) && is_grouped(one));
         let mut listed = Vec::from_iter(all.iter().filter(matters).cloned());
         listed.iter_mut().for_each(|one| one.backups.append(&mut one.unconfirmed));
-        Ok((!own.is_empty()).then(|| Self { listed }))
+        Ok((!own.is_empty()).then(|| Self { listed, passes: Passes::default() }))
     }
 
     /// When the claim's newest backup was taken.
@@ -110,11 +112,10 @@ impl Backups {
         let passed_over = latest(&one.listed.backups).filter(|newer| newer.id != backup.id);
         Ok(Chosen { series, backup, passed_over, others: others.collect(), warnings })
     }
-}
 
-impl AsMut<[Listed]> for Backups {
-    fn as_mut(&mut self) -> &mut [Listed] {
-        &mut self.listed
+    /// Leaves out a backup that lacks objects from now on. Returns `false` if too many have been left out.
+    pub fn pass_over(&mut self, series: Series, backup: quoin_backup::JobId) -> bool {
+        self.passes.mark(&mut self.listed, &[(series, backup)])
     }
 }
 

@@ -226,7 +226,7 @@ fn the_first_member_of_a_group_fixes_an_instant_that_is_whole_for_all() {
     let others: Vec<(Series, _)> =
         chosen.others.iter().map(|(series, backup)| (*series, backup.id)).collect();
     assert_eq!(others, [(listed[1].series, listed[1].backups[1].id)]);
-    backups.as_mut()[1].backups[1].is_damaged = true;
+    assert!(backups.pass_over(others[0].0, others[0].1));
     let chosen = backups.choose(&first, &[]).unwrap();
     assert_eq!(in_words(&chosen), "v1@10, not 20");
 

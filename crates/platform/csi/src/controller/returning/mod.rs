@@ -18,10 +18,10 @@ use quoin_backup::{Backup, JobId, Series};
 use quoin_cluster::{Labels, rules};
 use quoin_mover::current::RESTORED_FROM;
 use quoin_os::clock;
+use quoin_restore::Question;
 use quoin_restore::all::{AT_ONCE, restored_from};
 use quoin_restore::listing::reference;
 use quoin_restore::returning::{Backups, Chosen, Claim, Deleted, Finding, Origin, Race, deleted_volume};
-use quoin_restore::{Question, until_whole};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::SnapshotId;
 use std::collections::BTreeMap;
@@ -157,11 +157,10 @@ impl Returns {
             turn = Some(self.groups.lock().await);
             restored = labelled(order.managers, &[RESTORED_FROM.to_owned()]).await?;
         }
-        let warn = |text: &str| tracing::warn!(volume = order.wanted.name, "{text}");
-        until_whole(warn, &mut backups, async |backups, passes| {
+        loop {
             let chosen = backups.choose(claim, &restored).map_err(waits)?;
             turn.take_if(|_| chosen.others.is_empty());
-            let (tried, status) = match try_others(claim, order, &chosen.others).await {
+            let ((series, backup), status) = match try_others(claim, order, &chosen.others).await {
                 Err(failed) => failed,
                 Ok(()) => match restore(claim, order, &chosen, &restored).await {
                     Ok(volume) => return Ok(volume),
@@ -169,11 +168,15 @@ impl Returns {
                 },
             };
             // B13
-            let Refusal { code, message, .. } = Refusal::from(&status);
-            passes.note(vec![tried], (code == "backup_incomplete").then_some(&message));
-            Err(status)
-        })
-        .await
+            if Refusal::from(&status).code != "backup_incomplete" || !backups.pass_over(series, backup) {
+                return Err(status);
+            }
+            tracing::warn!(
+                volume = order.wanted.name,
+                "{}; it is passed over",
+                Refusal::from(&status).message
+            );
+        }
     }
 }
 
