@@ -376,7 +376,7 @@ impl Managers {
             };
             match answer {
                 Err(status) if is_distrust(&status) || Refusal::from(&status).code == OLD_MANAGERS => {
-                    refusal = Some(status)
+                    refusal = Some(status);
                 }
                 Err(status) if is_unreachable(&status) => {
                     // What a manager has said explains more than a connection that failed.

@@ -27,7 +27,6 @@ use parking_lot::Mutex;
 use quoin_api::v1::{ClusterStatus, Condition, ListManagersReply, Node};
 use quoin_diagnosis::states::{self, Mood};
 use quoin_os::clock;
-use quoin_types::hex;
 use quoin_types::units::duration::human;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -18,7 +18,6 @@ use futures_util::future::join_all;
 use quoin_alerts::{Ledger, Message, Problem, Rank, Turn, Watch};
 use quoin_api::v1::{CheckSharingRequest, ClaimAlertsRequest, ClusterStatus};
 use quoin_os::clock;
-use quoin_types::hex;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;

@@ -193,7 +193,7 @@ async fn start(cx: &Context<'_>, index: &Index, file: &Path) -> Result<Vec<Write
 }
 
 async fn create(cx: &Context<'_>, part: &Part) -> Result<(), Failure> {
-    let wanted = volumes::wanted(cx, &part.volume, cx.args.size_bytes()).await?;
+    let wanted = volumes::wanted(cx, &part.volume, cx.args.size_bytes())?;
     let Some(node) = &part.node else { return volumes::create(cx.client, wanted).await.map(drop) };
     let labels =
         cx.status.nodes.iter().filter(|known| known.name == *node).flat_map(|known| known.labels.clone());

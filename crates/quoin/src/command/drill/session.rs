@@ -61,11 +61,11 @@ async fn drill(cx: &Context<'_>, settings: Settings, stop: &CancellationToken) -
 /// Creates the volumes and starts the load. Also returns the number of copies.
 async fn prepare<'a>(cx: &'a Context<'a>) -> Result<(RealSite<'a>, u32), Failure> {
     // One step grows it to its full size.
-    let wanted = volumes::wanted(cx, &cx.volume_name(), cx.args.size_bytes() / 2).await?;
+    let wanted = volumes::wanted(cx, &cx.volume_name(), cx.args.size_bytes() / 2)?;
     let volume = volumes::create(cx.client, wanted).await?;
     if cx.args.run.is_some() {
         let bytes = cx.args.run_size.map_or(1024 * MIB, |size| size.0);
-        volumes::create(cx.client, volumes::wanted(cx, &second_volume(cx), bytes).await?).await?;
+        volumes::create(cx.client, volumes::wanted(cx, &second_volume(cx), bytes)?).await?;
     }
     let site = RealSite::start(cx, &volume)
         .await

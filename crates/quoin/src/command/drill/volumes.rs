@@ -44,13 +44,8 @@ pub(super) async fn check_admin(client: &Client) -> Result<(), Failure> {
 }
 
 /// The request for a volume with the user's options.
-pub(super) async fn wanted(
-    cx: &Context<'_>,
-    name: &str,
-    bytes: u64,
-) -> Result<v1::CreateVolumeRequest, Failure> {
-    let mut request =
-        cx.args.volume.request(cx.client, name, Some(Size(bytes)), cx.args.encrypt.as_ref()).await?;
+pub(super) fn wanted(cx: &Context<'_>, name: &str, bytes: u64) -> Result<v1::CreateVolumeRequest, Failure> {
+    let mut request = cx.args.volume.request(name, Some(Size(bytes)), cx.args.encrypt.as_ref())?;
     request.labels.extend([DRILL_LABEL, TEMPORARY_LABEL].map(|key| (key.to_owned(), "true".to_owned())));
     Ok(request)
 }
