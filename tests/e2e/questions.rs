@@ -122,6 +122,17 @@ fn answers_count_as_people_type_and_paste_them() {
 }
 
 #[test]
+fn an_answer_counts_even_if_the_connection_has_ended_meanwhile() {
+    let mut roles = Roles::start();
+    let mut reducing = Terminal::reducing(&roles, "db");
+    roles.kill("manager-1");
+    roles.start_again("cluster-manager", "manager-1");
+    command(&roles, "status --wait=1m").ok();
+    reducing.press("y\r");
+    assert!(reducing.ends_with(0).contains("will have 2 copies"));
+}
+
+#[test]
 fn a_question_that_is_interrupted_leaves_the_volume_as_it_was() {
     let roles = Roles::start();
     let mut interrupted = Terminal::reducing(&roles, "db");

@@ -8,7 +8,13 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 const LINE_BYTES_MAX: usize = 1024;
 
 /// Asks for confirmation on the terminal. `otherwise` says what has happened if the answer is no.
-pub(super) fn confirm(question: &str, otherwise: &str) -> Result<(), Failure> {
+pub(super) async fn confirm(question: &str, otherwise: &'static str) -> Result<(), Failure> {
+    let question = question.to_owned();
+    // The runtime must keep answering the managers' pings, or they close the connection.
+    tokio::task::spawn_blocking(move || ask(&question, otherwise)).await.expect("asking does not panic")
+}
+
+fn ask(question: &str, otherwise: &str) -> Result<(), Failure> {
     let answer = io::stderr().write_all(question.as_bytes()).and_then(|()| read_answer(io::stdin().lock()));
     match is_yes(&answer.map_err(|error| Failure::io("ask for confirmation", &error))?) {
         true => Ok(()),
@@ -22,7 +28,7 @@ pub(super) fn insist(consequences: &str, question: &str) -> Result<(), Failure> 
         let message = format!("not confirmed, nothing was changed\n{consequences}");
         return Err(Failure::failed(message).hint("--yes confirms it"));
     }
-    confirm(&format!("{consequences}{question} [y/N] "), "nothing was changed")
+    ask(&format!("{consequences}{question} [y/N] "), "nothing was changed")
 }
 
 /// Whether standard input is a terminal that this process may read. In the background, that would stop it.

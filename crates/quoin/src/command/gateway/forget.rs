@@ -37,7 +37,7 @@ pub(crate) async fn run(client: &Client, args: ForgetArgs) -> Result<Report, Fai
             ),
         };
         let token = if should_revoke { " It will need a new token to come back." } else { "" };
-        confirm(&format!("{effect}{token}\nForget {name}? [y/N] "), "nothing was changed")?;
+        confirm(&format!("{effect}{token}\nForget {name}? [y/N] "), "nothing was changed").await?;
     }
     let request = ForgetGatewayRequest { name: name.clone(), keep_certificate: args.keep_certificate };
     let revoked = client.ask(Cluster::forget_gateway, request).await?.revoked;

@@ -45,7 +45,7 @@ pub(super) async fn run(client: &Client, args: RevokeArgs) -> Result<Report, Fai
     // A script that was started from a terminal, with its output in a file, must not wait at a question that nobody sees.
     let asks = !warnings.is_empty() && !yes && has_keyboard() && io::stderr().is_terminal();
     if asks {
-        confirm(&format!("{warned}Revoke {principal}? [y/N] "), "nothing was changed")?;
+        confirm(&format!("{warned}Revoke {principal}? [y/N] "), "nothing was changed").await?;
     }
     let request = RevokeIdentityRequest { principal: principal.clone(), force };
     let is_secure =

@@ -40,7 +40,7 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
             "Remove {}? {volumes} elsewhere, and the node's disk can never rejoin the cluster. [y/N] ",
             node.name
         );
-        confirm(&question, "nothing was removed")?;
+        confirm(&question, "nothing was removed").await?;
     }
     let drained = drain::begin(client, &node.id.to_string()).await?;
     drain::finish(client, drained).await?;

@@ -33,7 +33,7 @@ pub(super) async fn prune(
         format!("{lines}would delete {what}\n")
     } else {
         if !yes && !doomed.is_empty() && io::stdin().is_terminal() {
-            confirm(&format!("Delete {what}? [y/N] "), "nothing was deleted")?;
+            confirm(&format!("Delete {what}? [y/N] "), "nothing was deleted").await?;
         }
         for requests in doomed.chunks(AT_ONCE) {
             let mut jobs = Vec::new();

@@ -30,7 +30,7 @@ pub(crate) async fn run(
         Err(failure) if failure.kind == Kind::NotFound && snapshots && !its.is_empty() => None,
         found => Some(found?.policy),
     };
-    prune::ask(&its, &name, yes || !snapshots)?;
+    prune::ask(&its, &name, yes || !snapshots).await?;
     if policy.is_some() {
         client.ask(Cluster::delete_policy, DeletePolicyRequest { name: name.clone() }).await?;
     }

@@ -51,19 +51,19 @@ pub(crate) async fn run(client: &Client, args: PruneArgs) -> Result<Report, Fail
         let lines: String = doomed.iter().map(|one| [&one.volume, "@", &one.name, "\n"].concat()).collect();
         format!("{lines}would delete {count} of policy {}\n", policy.name)
     } else {
-        ask(&doomed, &policy.name, args.yes)?;
+        ask(&doomed, &policy.name, args.yes).await?;
         delete(client, &doomed).await?;
         format!("deleted {count} of policy {}\n", policy.name)
     };
     Ok(Report::new(text, serde_json::json!({ "dry_run": args.dry_run, "snapshots": doomed, "backups": [] })))
 }
 
-pub(super) fn ask(doomed: &[Doomed], policy: &str, yes: bool) -> Result<(), Failure> {
+pub(super) async fn ask(doomed: &[Doomed], policy: &str, yes: bool) -> Result<(), Failure> {
     if yes || doomed.is_empty() || !io::stdin().is_terminal() {
         return Ok(());
     }
     let count = words::count(doomed.len(), "snapshot", "snapshots");
-    confirm(&format!("Delete {count} of policy {policy}? [y/N] "), "nothing was deleted")
+    confirm(&format!("Delete {count} of policy {policy}? [y/N] "), "nothing was deleted").await
 }
 
 pub(super) async fn delete(client: &Client, doomed: &[Doomed]) -> Result<(), Failure> {

@@ -45,7 +45,7 @@ pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Fai
             (_, false) => " and all its data",
         };
         let question = format!("Delete {} ({}){what}? [y/N] ", volume.name, Size(volume.size_bytes));
-        confirm(&question, "nothing was deleted")?;
+        confirm(&question, "nothing was deleted").await?;
     }
     // The name may have passed to another volume while the question was open. The managers take no id with `force`.
     let id = if asks && !args.force { volume.id } else { args.id.unwrap_or(0) };

@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client, args: DetachArgs) -> Result<Report, Fai
         let question = format!(
             "Detach {name} from {gateway}? If that gateway is still running, its clients may get errors. [y/N] "
         );
-        confirm(&question, "nothing was detached")?;
+        confirm(&question, "nothing was detached").await?;
     }
     // The gateway is named so that the volume stays where it is if another one has taken it over meanwhile.
     let request = DetachVolumeRequest { volume: Some(volume.reference()), gateway: gateway.clone() };

@@ -39,7 +39,8 @@ pub(crate) async fn run(client: &Client, args: SalvageArgs) -> Result<Report, Fa
             let hint = "--dry-run shows what may be lost, and --yes accepts the loss";
             return Err(Failure::failed(format!("not confirmed, volume {name} was not salvaged")).hint(hint));
         }
-        confirm(&format!("{summary}Salvage {name}? This cannot be undone. [y/N] "), "nothing was changed")?;
+        confirm(&format!("{summary}Salvage {name}? This cannot be undone. [y/N] "), "nothing was changed")
+            .await?;
     }
     ask(client, &volume, Some(plan.clone())).await?;
     let check = if is_lossy(&plan) { "; check what is stored on it before you rely on it" } else { "" };

@@ -45,7 +45,7 @@ async fn warn(client: &Client, args: &SetCopiesArgs) -> Result<(), Failure> {
     }
     if has_keyboard() {
         let question = format!("Reduce {} from {} copies to {}?", volume.name, volume.replicas, args.copies);
-        return confirm(&format!("warning: {risk}\n{question} [y/N] "), "nothing was changed");
+        return confirm(&format!("warning: {risk}\n{question} [y/N] "), "nothing was changed").await;
     }
     if !client.is_json() {
         eprintln!("warning: {risk}");
