@@ -15,7 +15,7 @@ pub(crate) fn failure(error: &Error) -> Failure {
             .hint("start a gateway on this machine, or name one with --gateway HOST:PORT"),
         Error::Open { volume, error: reason, .. } => match reason {
             OpenError::Unknown(_) if volume.contains('@') => Failure::not_found(format!("snapshot {volume} does not exist"))
-                .hint("`quoin snapshot list` shows the snapshots that exist; a gateway before version 0.3.0 serves none"),
+                .hint("`quoin snapshot list` shows the snapshots that exist"),
             // The gateway's message has its own hint.
             OpenError::Refused(_) if volume.contains('@') => failed,
             OpenError::Unknown(_) => Failure::not_found(format!("volume {volume} does not exist"))
@@ -32,7 +32,7 @@ pub(crate) fn failure(error: &Error) -> Failure {
             "run `quoin detach --force {volume}`, which discards unwritten data, and attach it again"
         )),
         Error::Unconfirmed { .. } => Failure::unavailable(error.to_string())
-            .hint("upgrade the gateway; until then, requests wait"),
+            .hint("start a Quoin gateway at that address; until then, requests wait"),
         Error::OneConnectionOnly => failed.hint("attach it with --connections 1"),
         Error::DeviceInUse(_) => failed.hint("without --device, a free one is used"),
         Error::NoDevice(_) => {
