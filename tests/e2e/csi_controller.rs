@@ -248,7 +248,7 @@ fn health(roles: &mut Roles, plugin: &Controller, id: &str) {
     for (node, reason) in [("node-1", "CopiesMissing"), ("node-2", "NoMajority")] {
         roles.quoin(&["node", "show", node, "--in-sync"]).ok();
         roles.terminate(node, PATIENCE);
-        until(reason, PATIENCE, || match &ill().unwrap()[..] {
+        until(reason, PATIENCE, || match &ill().map_err(|status| status.to_string())?[..] {
             [one] if one.volume_id == id && one.health_statuses[0].reason == reason => Ok(()),
             others => Err(format!("{others:?}")),
         });

@@ -33,7 +33,7 @@ fn snapshots(plugin: &Controller, source: &str) -> Vec<String> {
 
 fn until_nothing_is_left(roles: &Roles) {
     until("all volumes to be gone", PATIENCE, || {
-        let all = roles.json(&["volume", "list", "--all"]);
+        let all = roles.try_json(&["volume", "list", "--all"])?;
         if all["volumes"] == serde_json::json!([]) { Ok(()) } else { Err(all.to_string()) }
     });
 }
@@ -94,7 +94,7 @@ fn claims_are_cloned_and_restored_even_after_their_source_is_deleted() {
     assert_eq!(first_block(&copy.volume_id, "copy"), [2; 4096]);
     plugin.delete(&copy.volume_id).unwrap();
     until("the full clone to be all that is left", PATIENCE, || {
-        let all = roles.json(&["volume", "list", "--all"]);
+        let all = roles.try_json(&["volume", "list", "--all"])?;
         if all["volumes"].as_array().unwrap().len() == 1 { Ok(()) } else { Err(all.to_string()) }
     });
     assert_eq!(restore(at_least(2 * SIZE)).unwrap(), restored, "a retry");

@@ -82,7 +82,7 @@ fn the_dev_cluster_in_the_working_directory_is_found_by_itself() {
     assert_eq!(ran.json()["volumes"][0]["name"], "vol1");
     until("the status to be healthy", PATIENCE, || {
         let mut status = quoin(&["status", "--output", "json"]);
-        let ran = run(status.env("QUOIN_MANAGER", dev.managers()), PATIENCE).ok();
+        let ran = run(status.env("QUOIN_MANAGER", dev.managers()), PATIENCE).answered()?;
         if ran.json()["healthy"] == true { Ok(()) } else { Err(ran.stdout) }
     });
     assert_eq!(run(&mut quoin(&["status", "--manager", "127.0.0.1:1"]), PATIENCE).code, Some(4));

@@ -42,7 +42,7 @@ fn a_node_is_drained_under_load_and_gets_another_disk() {
     dev.control("stop", &process(&drained)).ok();
     start_with_new_disk(&dev, &drained);
     until("the new disk to be used", PATIENCE, || {
-        let node = dev.json(&["node", "show", &drained]);
+        let node = dev.try_json(&["node", "show", &drained])?;
         if node["health"] == "online" && node["mode"] == "open" { Ok(()) } else { Err(node.to_string()) }
     });
     // Another node's disk is lost without a warning. Its copies can only go to the new disk.
@@ -114,7 +114,7 @@ fn three_machines_keep_their_copies_and_refill_a_replaced_disk_in_place() {
     dev.kill_node(1);
     start_with_new_disk(&dev, "node-1");
     until("the empty disk to be refused", PATIENCE, || {
-        let node = dev.json(&["node", "show", "node-1"]);
+        let node = dev.try_json(&["node", "show", "node-1"])?;
         if node["health"] == "refused" { Ok(()) } else { Err(node.to_string()) }
     });
     dev.quoin(&["disk", "replace", "node-1"]).ok();

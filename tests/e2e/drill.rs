@@ -33,8 +33,10 @@ fn until_said(dev: &Dev, command: &mut Command, words: &str) -> Background {
     let file = dev.beside("said.txt");
     let mut drill = Background::start_with_stderr(command, File::create(&file).unwrap());
     until(words, DRILL_MAX, || {
+        // In this order, so that a drill may end right after these words.
+        let is_running = drill.is_running();
         let text = fs::read_to_string(&file).unwrap();
-        assert!(drill.is_running(), "{text}");
+        assert!(is_running || text.contains(words), "{text}");
         if text.contains(words) { Ok(()) } else { Err(text) }
     });
     drill
@@ -51,7 +53,7 @@ fn assert_ends(report: &Value, verdict: &str, words: &str) {
 
 fn until_cleaned_up(dev: &Dev) {
     until("the drill's volumes to go", PATIENCE, || {
-        let names = column(&dev.status()["volumes"], "name");
+        let names = column(&dev.try_status()?["volumes"], "name");
         if names == json!(["vol1"]) { Ok(()) } else { Err(names.to_string()) }
     });
 }

@@ -182,10 +182,12 @@ fn a_missing_or_wrong_key_is_named_and_takes_the_volume_from_nobody() {
     let first = roles.start_gateway_with("gateway-a", &keys::provide(&dir, &[]));
     let second = roles.start_gateway_with("gateway-b", &keys::provide(&other_dir, &[]));
     let create = ["volume", "create", "db", "--size", "16MiB", "--encrypt", "tenant-a"];
-    let said = quoin_e2e::until("the leader to know both gateways", PATIENCE, || {
-        let said = roles.quoin(&create).code(1).stderr;
-        if said.contains("tenant-a does not exist") { Ok(said) } else { Err(said) }
+    let refused = quoin_e2e::until("the leader to know both gateways", PATIENCE, || {
+        let ran = roles.quoin(&create);
+        assert_ne!(ran.code, Some(0), "no gateway has the key");
+        if ran.stderr.contains("tenant-a does not exist") { Ok(ran) } else { Err(ran.stderr) }
     });
+    let said = refused.code(1).stderr;
     assert!(said.contains("hint:") && said.contains("keys_dir"), "{said}");
     roles.quoin(&["volume", "show", "db"]).code(3);
 

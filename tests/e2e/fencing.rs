@@ -14,7 +14,7 @@ fn a_second_gateway_is_refused_while_the_first_has_clients_and_fences_it_when_it
     let mut old = Nbd::open(first, "v").unwrap();
     old.write(0, &[1; 4096]).unwrap();
     until("the managers to know of the client", PATIENCE, || {
-        let status = roles.status();
+        let status = roles.try_status()?;
         let clients = &status["volumes"][0]["attachment"]["clients"];
         if *clients == 1 { Ok(()) } else { Err(clients.to_string()) }
     });

@@ -161,7 +161,7 @@ fn a_power_cut_does_not_bring_back_the_pin_of_a_finished_restore() {
         if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
     });
     until("the pin to be removed", PATIENCE, || {
-        let jobs = dev.quoin(&["backup", "jobs", "--all"]).ok().stdout;
+        let jobs = dev.quoin(&["backup", "jobs", "--all"]).answered()?.stdout;
         if jobs.lines().any(|job| job.contains("unpin") && job.contains("done")) { Ok(()) } else { Err(jobs) }
     });
     disk.cut_power();

@@ -114,7 +114,7 @@ fn overwrite_and_read(nbd: &mut Nbd, written: &[u64], round: u8) {
 #[track_caller]
 fn until_status(dev: &Dev, is_full: bool) {
     until("the status to show the state of the filesystem", PATIENCE, || {
-        let problems = dev.status()["problems"].to_string();
+        let problems = dev.try_status()?["problems"].to_string();
         let all = (1..=3)
             .all(|node| problems.contains(&format!("node-{node}: the filesystem of its disk is full")));
         let none = !problems.contains("the filesystem of its disk is full");
@@ -128,7 +128,7 @@ fn node_that_writes_can_do_without(dev: &Dev) -> u32 {
     until("the status to have the gateway's news", PATIENCE, || {
         let count = |state| http::metric(dev.admin("gateway-1"), &format!("quoin_gateway_replicas_{state}"));
         let not_in_sync = count("catching_up")? + count("missing")?;
-        let status = dev.status();
+        let status = dev.try_status()?;
         let mut behind = healths(&status);
         behind.retain(|(.., health)| health != "in_sync");
         match behind[..] {
@@ -151,7 +151,7 @@ fn nodes_on_one_filesystem_have_no_more_free_space_together_than_it_has() {
     move_data(&dev, &small, "storage-node");
     dev.start_again(&[]);
     until("the free space to be that of the filesystem", PATIENCE, || {
-        let status = dev.status();
+        let status = dev.try_status()?;
         let free = status["space"]["free_bytes"].as_u64().unwrap() / MIB;
         let fits = status["healthy"] == true && (FILESYSTEM_MIB / 2..FILESYSTEM_MIB).contains(&free);
         if fits { Ok(()) } else { Err(format!("{free} MiB")) }
@@ -228,7 +228,7 @@ fn a_copy_that_lacks_room_waits_and_is_whole_once_there_is_some() {
     small.fill("more", FILESYSTEM_MIB);
     dev.control("start", "storage-node-3").ok();
     until("the status to say what the copy waits for", PATIENCE, || {
-        let volumes = dev.status()["volumes"].to_string();
+        let volumes = dev.try_status()?["volumes"].to_string();
         if volumes.contains("its disk has no room for the rest") { Ok(()) } else { Err(volumes) }
     });
     overwrite_and_read(&mut nbd, &written, 2);
@@ -310,7 +310,7 @@ fn in_a_full_repository_backups_are_restored_and_deleted_again_and_again() {
         dev.quoin(&["backup", "create", "vol1", name]).ok();
     }
     let until_idle = || {
-        until("the jobs to end", PATIENCE, || match dev.quoin(&["backup", "jobs"]).ok().stdout {
+        until("the jobs to end", PATIENCE, || match dev.quoin(&["backup", "jobs"]).answered()?.stdout {
             jobs if jobs.contains("no jobs") => Ok(()),
             jobs => Err(jobs),
         });

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 #[track_caller]
 fn until_shown(dev: &Dev, command: &[&str], pointer: &str, expected: &Value) {
     until(&format!("{pointer} of {command:?} to be {expected}"), PATIENCE, || {
-        let json = dev.json(command);
+        let json = dev.try_json(command)?;
         if json.pointer(pointer) == Some(expected) { Ok(()) } else { Err(json.to_string()) }
     });
 }

@@ -39,7 +39,7 @@ fn a_gateway_that_hangs_does_not_stop_the_clients_of_another() {
     // On a slow machine, the managers may have missed the gateway before the first attempt.
     until("the first attempt to fail", PATIENCE, || {
         clients[0].write(0, &[2; 4096]).unwrap();
-        let (events, listed) = (roles.quoin(&["events"]).ok().stdout, snapshots(&roles));
+        let (events, listed) = (roles.quoin(&["events"]).answered()?.stdout, snapshots(&roles));
         assert!(listed.iter().all(|one| one["state"] == "taking"), "{listed:?}");
         let is_missed =
             events.contains("gateway-b") && events.contains("unreachable") && listed[0]["epoch"] == 0;

@@ -11,8 +11,14 @@ fn wait(dev: &Dev) -> Value {
     dev.quoin(&["status", "--wait=60s", "--output", "json"]).ok().json()
 }
 
-fn times_out(dev: &Dev) -> String {
-    dev.quoin(&["status", "--wait", "--timeout", "300ms"]).code(4).stderr
+/// Waits until `quoin status --wait` times out because of this node.
+fn until_timeout_names(dev: &Dev, node: &str) {
+    // The cluster is healthy until the managers hear of the loss. So short a wait can also end before they have answered.
+    let ran = until("the timeout to name the node", PATIENCE, || {
+        let ran = dev.quoin(&["status", "--wait=300ms"]);
+        if ran.stderr.contains(node) { Ok(ran) } else { Err(format!("{ran:?}")) }
+    });
+    ran.code(4);
 }
 
 /// Kills and removes one of four nodes, which has a copy. Returns its name once the cluster is healthy without it.
@@ -58,11 +64,7 @@ fn waiting_for_healthy_allows_removing_one_machine_and_stopping_the_others_in_tu
         for offset in 0..16 {
             nbd.write(offset << 20, &vec![n; 1 << 20]).unwrap();
         }
-        // So short a wait can also end before a manager has answered.
-        until("the timeout to name the node", PATIENCE, || {
-            let error = times_out(&dev);
-            if error.contains(&format!("node-{n}")) { Ok(()) } else { Err(error) }
-        });
+        until_timeout_names(&dev, &format!("node-{n}"));
         dev.control("start", &node).ok();
         let status = wait(&dev);
         let healths = healths(&status);
@@ -74,9 +76,6 @@ fn waiting_for_healthy_allows_removing_one_machine_and_stopping_the_others_in_tu
         dev.control("kill", &format!("storage-node-{n}")).ok();
     }
     dev.control("start", "cluster-manager-1").ok();
-    let status = until("the managers to answer", PATIENCE, || {
-        let ran = dev.quoin(&["status", "--output", "json"]);
-        if ran.code == Some(0) { Ok(ran.json()) } else { Err(ran.stderr) }
-    });
+    let status = until("the managers to answer", PATIENCE, || dev.try_status());
     assert_eq!(status["healthy"], false, "{status}");
 }

@@ -45,7 +45,7 @@ fn a_lost_block_costs_nothing_else_is_named_and_heals_when_a_good_copy_returns()
     until_said(&dev, &format!("volume vol1: 4 KiB at byte {LOST}"));
     let lost = json!([{ "offset_bytes": LOST, "length_bytes": 4096, "live": true, "snapshots": ["monday"] }]);
     until("the lost range", PATIENCE, || {
-        let shown = dev.json(&["volume", "show", "vol1"])["lost"].take();
+        let shown = dev.try_json(&["volume", "show", "vol1"])?["lost"].take();
         if shown == lost { Ok(()) } else { Err(shown.to_string()) }
     });
     assert!(dev.quoin(&["volume", "show", "vol1"]).ok().stdout.contains("A copy that is away may have them"));

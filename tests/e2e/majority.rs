@@ -21,7 +21,7 @@ fn writes_wait_while_two_nodes_are_gone_and_the_status_says_why() {
     let flush = nbd.send(Command::Flush, 0, &[]).unwrap();
     // The gateway reports at once that it cannot reach them. The managers notice each of them a little later.
     let status = until("the status to say what is missing", PATIENCE, || {
-        let status = dev.status();
+        let status = dev.try_status()?;
         let worst = status["problems"][0].as_str().unwrap_or_default();
         let both = worst.contains("node-2") && worst.contains("node-3") && worst.contains(" unreachable)");
         let says_why = both && worst.contains("writes wait");

@@ -10,7 +10,7 @@ use std::fs;
 /// Waits until this many managers vote and reach each other, and returns them.
 fn voting(dev: &Dev, count: usize) -> Vec<Value> {
     until("all managers to vote", PATIENCE, || {
-        let reply = dev.json(&["manager", "list"]);
+        let reply = dev.try_json(&["manager", "list"])?;
         let mut managers = reply["managers"].as_array().cloned().unwrap_or_default();
         // A removed manager is still named in `peers`, and shown as waiting.
         managers.retain(|manager| manager["role"] != "waiting");
@@ -28,7 +28,7 @@ fn voting(dev: &Dev, count: usize) -> Vec<Value> {
 /// The number of the leader, once there is one.
 fn leader(dev: &Dev) -> u64 {
     until("a leader", PATIENCE, || {
-        let managers = dev.json(&["manager", "list"])["managers"].as_array().expect("managers").clone();
+        let managers = dev.try_json(&["manager", "list"])?["managers"].as_array().expect("managers").clone();
         let leader = managers.iter().find(|manager| manager["leader"] == true);
         leader.and_then(|leader| leader["id"].as_u64()).ok_or_else(|| format!("{managers:?}"))
     })

@@ -52,7 +52,7 @@ fn kubernetes_finds_room_and_gets_its_volumes() {
     roles.kill("node-3");
     // The managers have not noticed yet.
     let first = plugin.create("pvc-1", 64 << 20, &block()).unwrap();
-    until("node-3 to be missed", PATIENCE, || match roles.json(&["node", "show", "node-3"]) {
+    until("node-3 to be missed", PATIENCE, || match roles.try_json(&["node", "show", "node-3"])? {
         node if node["health"] == "unreachable" => Ok(()),
         node => Err(node.to_string()),
     });
@@ -77,7 +77,7 @@ fn spreading_by_hand_finishes_what_the_managers_have_begun() {
     others("cordon");
     roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
     others("uncordon");
-    until("the managers to move a copy", PATIENCE, || match roles.json(&["events"]).to_string() {
+    until("the managers to move a copy", PATIENCE, || match roles.try_json(&["events"])?.to_string() {
         events if events.contains("spread_begun") => Ok(()),
         events => Err(events),
     });

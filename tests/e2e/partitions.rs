@@ -105,13 +105,13 @@ fn attached_volumes_work_while_no_manager_can_be_reached() {
         roles.network().set(process, "manager-1", Link::PARTITION);
     }
     until("the managers to miss everybody", PATIENCE, || {
-        let status = roles.status();
+        let status = roles.try_status()?;
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
         let missed = nodes.len() == 3 && nodes.iter().all(|node| node["health"] == "unreachable");
         if missed { Ok(()) } else { Err(status["nodes"].to_string()) }
     });
     until("the status to claim no outage", PATIENCE, || {
-        let problems = roles.status()["problems"].to_string();
+        let problems = roles.try_status()?["problems"].to_string();
         let claims = ["not available", "writes wait"].iter().any(|claim| problems.contains(claim));
         if problems.contains("it is not known whether") && !claims { Ok(()) } else { Err(problems) }
     });

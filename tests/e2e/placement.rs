@@ -23,7 +23,7 @@ fn copies_go_where_they_are_wanted_and_say_why() {
 
     roles.quoin(&["node", "label", "node-3", "ssd=true"]).ok();
     let shown = until("a copy to follow the client", PATIENCE, || {
-        let shown = roles.quoin(&["volume", "show", "db"]).ok().stdout;
+        let shown = roles.quoin(&["volume", "show", "db"]).answered()?.stdout;
         if shown.lines().any(|line| line.starts_with("local copy") && line.ends_with("yes")) {
             Ok(shown)
         } else {

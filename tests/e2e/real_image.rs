@@ -73,7 +73,7 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
     dev.restart_with("storage-node-2", "resync_rate", Some("'256KiB/s'"));
     let (mut shown, mut said) = (false, false);
     until("the status to show node-2 catching up, in JSON and in words", PATIENCE, || {
-        let (seen, words) = (healths(&dev.status()), dev.quoin(&["status"]).ok().stdout);
+        let (seen, words) = (healths(&dev.try_status()?), dev.quoin(&["status"]).answered()?.stdout);
         shown |= seen.iter().any(|(_, _, health)| health == "catching_up");
         said |= words.contains("catching up");
         if shown && said { Ok(()) } else { Err(format!("{seen:?} {words}")) }
@@ -121,7 +121,7 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
     dev.control("stop", "storage-node-3").ok();
     dev.kill("gateway-1");
     until("the volume to need a salvage", PATIENCE, || {
-        let problems = dev.status()["problems"].to_string();
+        let problems = dev.try_status()?["problems"].to_string();
         if problems.contains("volume vol1: bring back") { Ok(()) } else { Err(problems) }
     });
     dev.quoin(&["volume", "salvage", "vol1", "--yes"]).ok();

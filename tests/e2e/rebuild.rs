@@ -93,7 +93,7 @@ fn all_managers_are_lost_while_clients_write_and_one_copy_is_behind() {
     roles.quoin(&["policy", "set", "rare", "--every", "366d", "--keep", "yearly=3"]).ok();
     roles.quoin(&["volume", "set", "db", "--policy", "rare"]).ok();
     until("the policy's first snapshot", PATIENCE, || {
-        let shown = roles.json(&["policy", "show", "rare"]);
+        let shown = roles.try_json(&["policy", "show", "rare"])?;
         if shown["volumes"][0]["snapshots"] == 1 { Ok(()) } else { Err(shown.to_string()) }
     });
     roles.kill("node-3");

@@ -16,14 +16,14 @@ fn restart_with(roles: &mut Roles, role: &str, name: &str, setting: &str, text: 
 fn until_unneeded(roles: &Roles, node: &str) {
     let words = format!("no volume needs it: `quoin node remove {node}`");
     until(&words, PATIENCE, || {
-        let problems = roles.status()["problems"].to_string();
+        let problems = roles.try_status()?["problems"].to_string();
         if problems.contains(&words) { Ok(()) } else { Err(problems) }
     });
 }
 
 fn until_empty(roles: &Roles, node: &str, health: &str) {
     until(&format!("{node} to be empty and {health}"), PATIENCE, || {
-        let node = roles.json(&["node", "show", node]);
+        let node = roles.try_json(&["node", "show", node])?;
         if node["health"] == health && node["replicas"] == 0 { Ok(()) } else { Err(node.to_string()) }
     });
 }

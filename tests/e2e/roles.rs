@@ -39,7 +39,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     nbd.write(4096, &[2; 4096]).unwrap();
     // It said good-bye. If that was lost, the managers notice after three heartbeats.
     until("the managers to miss node-3", PATIENCE, || {
-        let node = roles.json(&["node", "show", "node-3"]);
+        let node = roles.try_json(&["node", "show", "node-3"])?;
         if node["health"] == "unreachable" { Ok(()) } else { Err(node.to_string()) }
     });
     // If the leader changes, the next one has never heard from the node. It must still know that the node is gone, and
@@ -56,7 +56,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     // The gateway still has a client. It answers the open requests and ends.
     roles.terminate("gateway-a", PATIENCE).ok();
     until("the volume to be given back", PATIENCE, || {
-        let status = roles.status();
+        let status = roles.try_status()?;
         let volume = status["volumes"]
             .as_array()
             .and_then(|volumes| volumes.iter().find(|volume| volume["name"] == "v"))

@@ -41,7 +41,7 @@ impl Disk {
     /// The slot of an extent in the data file, from its map entry.
     fn slot(&self, extent: u64) -> Result<u64, String> {
         let mut entry = [0; 16];
-        self.map.read_exact_at(&mut entry, 4096 + extent * 96).unwrap();
+        self.map.read_exact_at(&mut entry, 4096 + extent * 96).map_err(|error| error.to_string())?;
         let word = |at: usize| u64::from_le_bytes(entry[at..at + 8].try_into().expect("eight bytes"));
         let (slot, version) = (word(0), word(8));
         if version > 0 && slot < 1 << 20 {
@@ -193,7 +193,7 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
     let error = nbd.read(COLD.start, EXTENT as u32).map(drop).unwrap_err();
     assert!(matches!(error, NbdError::Answer(5)), "{error}");
     let problems = until("the status to show the damage", PATIENCE, || {
-        let problems = dev.status()["problems"].to_string();
+        let problems = dev.try_status()?["problems"].to_string();
         if problems.contains("damaged") { Ok(problems) } else { Err(problems) }
     });
     assert!(problems.contains("storage node node-1: 1 extent of its disk is damaged"), "{problems}");
@@ -232,14 +232,14 @@ fn damage_that_only_a_snapshot_keeps_is_shown_and_repaired_although_nobody_uses_
     Disk::flip(&disk.data, slot * EXTENT + 1234);
     dev.control("start", "storage-node-1").ok();
     until("the status to show the damage", PATIENCE, || {
-        let problems = dev.status()["problems"].to_string();
+        let problems = dev.try_status()?["problems"].to_string();
         if problems.contains("node-1: 1 extent of its disk is damaged") { Ok(()) } else { Err(problems) }
     });
 
     dev.control("start", "gateway-1").ok();
     until_metric(&dev, 1, "repaired_extents_total", |repaired| repaired == 1.0);
     until("the steward to be relieved", PATIENCE, || {
-        let status = dev.status();
+        let status = dev.try_status()?;
         let is_over = status["healthy"] == true && status["volumes"][0]["attachment"].is_null();
         if is_over { Ok(()) } else { Err(status.to_string()) }
     });

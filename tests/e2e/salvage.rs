@@ -14,7 +14,7 @@ fn block(value: u8) -> Vec<u8> {
 /// Waits until `quoin status` says something.
 pub(crate) fn until_said(dev: &Dev, words: &str) {
     until(words, PATIENCE, || {
-        let problems = dev.status()["problems"].to_string();
+        let problems = dev.try_status()?["problems"].to_string();
         if problems.contains(words) { Ok(()) } else { Err(problems) }
     });
 }
@@ -22,7 +22,7 @@ pub(crate) fn until_said(dev: &Dev, words: &str) {
 /// Waits until so many copies of a volume vote and are in sync, and there are no others.
 pub(crate) fn until_in_sync(dev: &Dev, name: &str, copies: usize) {
     until("all copies to be in sync", PATIENCE, || {
-        let volume = dev.json(&["volume", "show", name]);
+        let volume = dev.try_json(&["volume", "show", name])?;
         let replicas = volume["segments"][0]["replicas"].as_array().expect("replicas");
         let is_good = |replica: &Value| replica["role"] == "voter" && replica["health"] == "in_sync";
         if replicas.len() == copies && replicas.iter().all(is_good) {

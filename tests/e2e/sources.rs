@@ -76,7 +76,7 @@ fn a_clone_stays_intact_when_its_source_is_deleted_and_all_copies_move() {
 
     dev.quoin(&["volume", "flatten", "test", "--wait"]).ok();
     until("the source to go", PATIENCE, || {
-        let all = dev.quoin(&["volume", "list", "--all"]).ok().stdout;
+        let all = dev.quoin(&["volume", "list", "--all"]).answered()?.stdout;
         if all.contains("vol1") { Err(all) } else { Ok(()) }
     });
     dev.replace("gateway-1", Signal::KILL);

@@ -8,7 +8,8 @@ const MIB: u64 = 1 << 20;
 /// Waits for what the volume uses, what only snapshots keep, and what deleting each would free, in MiB of one copy.
 fn until_shown(dev: &Dev, expected: &[u64]) {
     until("the figures", PATIENCE, || {
-        let (volume, listed) = (dev.json(&["volume", "show", "vol1"]), dev.json(&["snapshot", "list"]));
+        let (volume, listed) =
+            (dev.try_json(&["volume", "show", "vol1"])?, dev.try_json(&["snapshot", "list"])?);
         let freed = listed["snapshots"].as_array().unwrap().iter().map(|snapshot| &snapshot["freed_bytes"]);
         let shown = [&volume["used_bytes"], &volume["snapshot_bytes"]].into_iter().chain(freed);
         let shown: Vec<Option<u64>> = shown.map(|bytes| bytes.as_u64()).collect();

@@ -21,8 +21,9 @@ fn a_bundle_has_the_logs_and_figures_of_all_who_answer_and_no_secret_or_data() {
     // On a busy machine, others can answer too late as well.
     let said = until("a bundle that lacks only node-3", 2 * PATIENCE, || {
         let _ = fs::remove_file(&bundle);
-        let said =
-            command(&roles, &format!("support-bundle --to {} --volume db", bundle.display())).ok().stdout;
+        let said = command(&roles, &format!("support-bundle --to {} --volume db", bundle.display()))
+            .answered()?
+            .stdout;
         let lacks_more = said.lines().any(|line| line.contains("missing:") && !line.contains("node-3"));
         if lacks_more || !file("volumes/db/why-slow.json").contains("gateway-a") {
             Err(said)

@@ -31,7 +31,7 @@ fn threads(roles: &Roles) -> f64 {
 #[track_caller]
 fn until_shown(roles: &Roles, volume: &str, pointer: &str, expected: &Value) {
     until(&format!("{pointer} of {volume} to be {expected}"), PATIENCE, || {
-        let shown = roles.json(&["volume", "show", volume]);
+        let shown = roles.try_json(&["volume", "show", volume])?;
         if shown.pointer(pointer) == Some(expected) { Ok(()) } else { Err(shown.to_string()) }
     });
 }

@@ -16,7 +16,7 @@ const DELAY: Duration = Duration::from_millis(300);
 #[track_caller]
 pub(crate) fn until_diagnosed(roles: &Roles, wanted: &Value) -> Value {
     until(&format!("the diagnosis {wanted}"), PATIENCE, || {
-        let found = command(roles, "volume why-slow db --last 3s --output json").ok().json();
+        let found = command(roles, "volume why-slow db --last 3s --output json").answered()?.json();
         if wanted.as_object().unwrap().iter().all(|(key, value)| found[key] == *value) {
             Ok(found)
         } else {
@@ -29,7 +29,7 @@ pub(crate) fn until_diagnosed(roles: &Roles, wanted: &Value) -> Value {
 #[track_caller]
 fn until_printed(roles: &Roles, line: &str, is_complete: impl Fn(&str) -> bool) {
     until(line, PATIENCE, || {
-        let text = command(roles, line).ok().stdout;
+        let text = command(roles, line).answered()?.stdout;
         if is_complete(&text) { Ok(()) } else { Err(text) }
     });
 }

@@ -103,7 +103,11 @@ impl Browser {
         self.must("/goog/cdp/execute", &json!({ "cmd": method, "params": params }))
     }
 
-    fn try_script(&self, script: &str) -> Result<Value, String> {
+    /// The same as [`Browser::script`], inside [`until`].
+    ///
+    /// # Errors
+    /// The script has failed, perhaps only because the page is being left or updated.
+    pub fn try_script(&self, script: &str) -> Result<Value, String> {
         self.post("/execute/sync", &json!({ "script": script, "args": [] }))
     }
 

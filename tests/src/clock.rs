@@ -31,7 +31,8 @@ pub fn think(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// Waits until `look` succeeds, and returns its result.
+/// Waits until `look` succeeds, and returns its result. `look` returns an error for every state that may pass, and
+/// asserts only what must hold all the time.
 ///
 /// # Panics
 /// If it does not succeed within this time. The message has its last error.

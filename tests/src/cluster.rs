@@ -9,9 +9,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The exit code of a command that no manager answers.
-const UNAVAILABLE: i32 = 4;
-
 /// The roles' settings in most tests. Clusters share the disk and the processors, so theirs write small journals when
 /// they start, and do not poll.
 pub(crate) const LIGHT: [(&str, &str, &str); 3] = [
@@ -58,6 +55,24 @@ pub trait Cluster {
     #[track_caller]
     fn status(&self) -> Value {
         self.json(&["status"])
+    }
+
+    /// The same as [`Cluster::json`], inside [`until`].
+    ///
+    /// # Errors
+    /// The same as those of [`Ran::answered`].
+    #[track_caller]
+    fn try_json(&self, arguments: &[&str]) -> Result<Value, String> {
+        Ok(self.quoin(&[arguments, &["--output", "json"]].concat()).answered()?.json())
+    }
+
+    /// The same as [`Cluster::status`], inside [`until`].
+    ///
+    /// # Errors
+    /// The same as those of [`Ran::answered`].
+    #[track_caller]
+    fn try_status(&self) -> Result<Value, String> {
+        self.try_json(&["status"])
     }
 
     /// Saves a token for this role and name as `NAME.token`, as soon as the managers can make one.
@@ -111,12 +126,7 @@ pub trait Cluster {
     #[track_caller]
     fn until_healthy(&self) {
         until("everything to be well", PATIENCE, || {
-            // Managers that have just been started may not listen yet.
-            let ran = self.quoin(&["status", "--output", "json"]);
-            if ran.code == Some(UNAVAILABLE) {
-                return Err(ran.stderr);
-            }
-            let status = ran.ok().json();
+            let status = self.try_status()?;
             let volumes = status["volumes"].as_array().expect("volumes");
             let is_detached = |name: &str| {
                 volumes.iter().any(|volume| volume["name"] == name && volume["attachment"].is_null())
@@ -136,7 +146,7 @@ pub trait Cluster {
     #[track_caller]
     fn until_gateway_is(&self, gateway: &str, state: &str) {
         until(&format!("{gateway} to be {state}"), PATIENCE, || {
-            let list = self.json(&["gateway", "list"]);
+            let list = self.try_json(&["gateway", "list"])?;
             let all = list["gateways"].as_array().expect("gateways");
             let is_so = all.iter().any(|one| one["id"] == gateway && one["state"] == state);
             if is_so { Ok(()) } else { Err(list.to_string()) }
@@ -147,7 +157,7 @@ pub trait Cluster {
     #[track_caller]
     fn until_unreachable(&self, node: &str) {
         until(&format!("{node} to be unreachable"), PATIENCE, || {
-            let health = self.json(&["node", "show", node])["health"].take();
+            let health = self.try_json(&["node", "show", node])?["health"].take();
             if health == "unreachable" { Ok(()) } else { Err(health.to_string()) }
         });
     }
@@ -157,7 +167,7 @@ pub trait Cluster {
     #[track_caller]
     fn until_missed(&self, node: &str) {
         until(&format!("{node} to be missed"), PATIENCE, || {
-            let status = self.status();
+            let status = self.try_status()?;
             let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
             let id = nodes.iter().find(|other| other["name"] == node).map(|node| node["id"].clone());
             let healths = healths(&status);

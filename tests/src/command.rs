@@ -7,6 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+/// The exit code with which `quoin` says to try later.
+pub const UNAVAILABLE: i32 = 4;
+
 /// A program's output, and how it ended.
 #[derive(Debug)]
 pub struct Ran {
@@ -28,6 +31,15 @@ impl Ran {
     #[track_caller]
     pub fn ok(self) -> Self {
         self.code(0)
+    }
+
+    /// The same as [`Ran::ok`], for `quoin` inside [`until`](crate::until).
+    ///
+    /// # Errors
+    /// It has said to try later, as it does during an election, or before a mover has opened its repository.
+    #[track_caller]
+    pub fn answered(self) -> Result<Self, String> {
+        if self.code == Some(UNAVAILABLE) { Err(self.stderr) } else { Ok(self.ok()) }
     }
 
     /// # Panics

@@ -112,7 +112,7 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
     let elsewhere = roles.start_gateway("gateway-b");
     let _taken = Nbd::open(elsewhere, "taken").unwrap();
     until("the managers to know of the client", PATIENCE, || {
-        let status = roles.status();
+        let status = roles.try_status()?;
         let volumes = status["volumes"].as_array().cloned().unwrap_or_default();
         let taken = volumes.iter().find(|volume| volume["name"] == "taken").cloned().unwrap_or_default();
         if taken["attachment"]["clients"] == 1 { Ok(()) } else { Err(taken["attachment"].to_string()) }
@@ -571,7 +571,7 @@ fn a_snapshot_is_mounted_with_its_journal_and_its_disk_never_becomes_another_one
     assert_eq!(guest.line("PARENT-HANGS", PATIENCE), "fl");
     assert_eq!(guest.line("PARENT-DIES", PATIENCE), "ft");
     until("all temporary clones to be gone", PATIENCE, || {
-        let listed = roles.quoin(&["volume", "list"]).ok().stdout;
+        let listed = roles.quoin(&["volume", "list"]).answered()?.stdout;
         if listed.contains("mounted-snapshot") { Err(listed) } else { Ok(()) }
     });
     let attached = guest.json("ATTACH", PATIENCE);

@@ -80,12 +80,13 @@ impl Rig {
     /// A mover that has just started needs up to a minute to give up on its repository.
     #[track_caller]
     fn until_refused(&mut self, command: &[&str], words: &str) {
-        until(words, 2 * PATIENCE, || {
+        let refusal = until(words, 2 * PATIENCE, || {
             let ran = self.dev.quoin(command);
-            assert!(ran.code != Some(0) && ran.stderr.contains("hint: "), "{ran:?}");
+            assert_ne!(ran.code, Some(0), "{ran:?}");
             self.said += &ran.stderr;
-            if ran.stderr.contains(words) { Ok(()) } else { Err(ran.stderr) }
+            if ran.stderr.contains(words) { Ok(ran.stderr) } else { Err(ran.stderr) }
         });
+        assert!(refusal.contains("hint: "), "{refusal}");
     }
 
     /// The job would be tried again for minutes, so it is cancelled once the command has said why.

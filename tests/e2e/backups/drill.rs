@@ -32,7 +32,8 @@ fn figure(dev: &Dev, name: &str) -> f64 {
 
 fn until_cleaned_up(dev: &Dev) {
     until("the volume and its pin to go", PATIENCE, || {
-        let left = dev.quoin(&["volume", "list"]).ok().stdout + &dev.quoin(&["backup", "list"]).ok().stdout;
+        let left = dev.quoin(&["volume", "list"]).answered()?.stdout
+            + &dev.quoin(&["backup", "list"]).answered()?.stdout;
         if left.contains("drill-") { Err(left) } else { Ok(()) }
     });
 }
@@ -89,7 +90,8 @@ fn a_policys_drills_are_made_when_they_are_due_and_damage_that_they_find_is_mend
     let terms = ["--every=366d", "--keep=1", "--prefix=vol", "--repository=local", "--drill-every=7d"];
     dev.quoin(&[&["policy", "set", "rare"], &terms[..]].concat()).ok();
     let due = || drill(&dev, &["--policy", "rare", "--sample", "100%"]);
-    let first = until("a drill to be due", PATIENCE, || drills(&due().ok()).pop().ok_or_else(String::new));
+    let first =
+        until("a drill to be due", PATIENCE, || drills(&due().answered()?).pop().ok_or_else(String::new));
     assert_eq!((&first["volume"], &first["verified_bytes"]), (&"vol1".into(), &(20 * EXTENT).into()));
     assert!(drills(&due().ok()).is_empty());
     drill(&dev, &["--policy", "other"]).code(3);

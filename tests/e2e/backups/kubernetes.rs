@@ -62,7 +62,7 @@ fn until_ready(plugin: &Controller, id: &str, name: &str) -> Snapshot {
 
 pub(super) fn until_idle(dev: &Dev) {
     until("all jobs to end", PATIENCE, || {
-        let jobs = run(dev, "backup jobs");
+        let jobs = dev.try_json(&["backup", "jobs"])?;
         if jobs["jobs"] == json!([]) { Ok(()) } else { Err(jobs.to_string()) }
     });
 }

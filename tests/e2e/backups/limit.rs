@@ -69,7 +69,7 @@ fn all_uploads_share_the_limit_and_a_pack_is_sent_evenly() {
         mover.arg(format!("--upload-rate={RATE}")).arg("--config").arg(site.path("mover.toml")),
     );
     until("the mover to be listed", PATIENCE, || {
-        let mover = dev.status()["movers"][0].take();
+        let mover = dev.try_status()?["movers"][0].take();
         let is_open = |index: usize| mover["repositories"][index]["state"] == "open";
         if mover["name"] == "limited" && is_open(0) && is_open(1) { Ok(()) } else { Err(mover.to_string()) }
     });

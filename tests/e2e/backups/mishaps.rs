@@ -87,7 +87,7 @@ fn a_mover_refuses_a_repository_beside_its_copy_and_keeps_the_key_of_one_that_it
 
     fs::rename(&main, &away).unwrap();
     until("the repository to be missed", PATIENCE, || {
-        let status = dev.quoin(&["status"]).stdout;
+        let status = dev.quoin(&["status"]).answered()?.stdout;
         if status.contains("repository main: it is the same") { Err(status) } else { Ok(()) }
     });
     fs::read_dir(away.join("keys")).unwrap().for_each(|key| fs::remove_file(key.unwrap().path()).unwrap());

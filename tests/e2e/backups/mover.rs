@@ -94,7 +94,7 @@ fn a_job_outlasts_its_mover_and_a_repository_that_is_away() {
 
     fs::rename(&away, &repository).unwrap();
     until("the job to end", PATIENCE, || {
-        let jobs = dev.json(&["backup", "jobs", "--all"]);
+        let jobs = dev.try_json(&["backup", "jobs", "--all"])?;
         if jobs["jobs"][0]["state"] == "done" { Ok(()) } else { Err(jobs.to_string()) }
     });
     assert!(export(&dev, "vol1@patient") == content);

@@ -29,9 +29,13 @@ pub(super) fn flip(object: &Path) {
 /// Waits until the backups of `vol1` are as wanted and no job is left, and returns them.
 fn until_backups(dev: &Dev, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     until("the backups", PATIENCE, || {
-        let listed = run(dev, "backup list vol1")["backups"].as_array().unwrap().clone();
-        let is_idle = || run(dev, "backup jobs")["jobs"].as_array().unwrap().is_empty();
-        if is_wanted(&listed) && is_idle() { Ok(listed) } else { Err(format!("{listed:?}")) }
+        let listed = dev.try_json(&["backup", "list", "vol1"])?["backups"].as_array().unwrap().clone();
+        let jobs = || dev.try_json(&["backup", "jobs"]);
+        if is_wanted(&listed) && jobs()?["jobs"].as_array().unwrap().is_empty() {
+            Ok(listed)
+        } else {
+            Err(format!("{listed:?}"))
+        }
     })
 }
 
@@ -49,7 +53,7 @@ pub(crate) fn damage_and_check(dev: &Dev, volume: &str) {
     let terms = "--every 366d --keep 1 --repository local --check-every 7d --check-sample 100%";
     run(dev, &format!("policy set rare --prefix {volume} {terms}"));
     until("the damage to be marked", PATIENCE, || {
-        let listed = dev.json(&["backup", "list"]);
+        let listed = dev.try_json(&["backup", "list"])?;
         if listed["backups"][0]["damaged"] == true { Ok(()) } else { Err(listed.to_string()) }
     });
 }

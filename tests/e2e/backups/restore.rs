@@ -24,9 +24,9 @@ fn pins(dev: &Dev) -> Vec<Value> {
 }
 
 pub(super) fn until_unpinned(dev: &Dev, left: usize) {
-    until("pins to be removed", PATIENCE, || match pins(dev) {
-        pins if pins.len() == left => Ok(()),
-        pins => Err(format!("{pins:?}")),
+    until("pins to be removed", PATIENCE, || {
+        let pins = dev.try_json(&["backup", "list"])?["pins"].take();
+        if pins.as_array().unwrap().len() == left { Ok(()) } else { Err(pins.to_string()) }
     });
 }
 

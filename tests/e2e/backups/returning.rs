@@ -40,7 +40,7 @@ fn use_claim(dev: &Dev, plugin: &Controller, name: &str, id: &str, content: &mut
 }
 
 fn until_full(dev: &Dev, volume: &str) {
-    until("the restore to end", PATIENCE, || match &run(dev, &format!("volume show {volume}"))["source"] {
+    until("the restore to end", PATIENCE, || match &dev.try_json(&["volume", "show", volume])?["source"] {
         Value::Null => Ok(()),
         source => Err(source.to_string()),
     });
@@ -263,7 +263,7 @@ fn the_claims_of_a_group_return_to_one_instant_whether_together_or_later() {
         run(&dev, &format!("volume create old-{policy_backups} --size 1MiB"));
         run(&dev, "policy set rare --every 366d --keep 9 --prefix old- --group --repository local");
         until("the group's backups", PATIENCE, || {
-            let listed = run(&dev, "backup list old-late")["backups"].as_array().unwrap().len();
+            let listed = dev.try_json(&["backup", "list", "old-late"])?["backups"].as_array().unwrap().len();
             (listed == policy_backups).then_some(()).ok_or(listed.to_string())
         });
         until_idle(&dev);

@@ -39,7 +39,7 @@ fn until_reached(dev: &Dev, backup: &str) -> Value {
 }
 
 fn until_nth_reached(dev: &Dev, index: usize, backup: &str) -> Value {
-    until(backup, PATIENCE, || match dev.json(&["standby", "list"])["standbys"][index].take() {
+    until(backup, PATIENCE, || match dev.try_json(&["standby", "list"])?["standbys"][index].take() {
         standby if standby["backup"]["name"] == backup && standby["copying"].is_null() => Ok(standby),
         standby => Err(standby.to_string()),
     })
@@ -189,7 +189,7 @@ fn an_encrypted_standby_keeps_its_own_key_and_is_promoted_without_the_repository
     assert_eq!(second.json(&["standby", "promote", "db", "--force", "--yes"])["volumes"][0]["offline"], true);
     assert_has(&mut second.try_nbd("db").unwrap(), &content);
     start_mover(&second);
-    until("the notice to be written", PATIENCE, || match second.quoin(&["events"]).ok().stdout {
+    until("the notice to be written", PATIENCE, || match second.quoin(&["events"]).answered()?.stdout {
         events if events.contains("the promotion of db in repository local was written") => Ok(()),
         events => Err(events),
     });
@@ -234,7 +234,7 @@ fn an_incomplete_backup_takes_its_whole_group_back() {
         run(&first, command);
         let [name, _] = GROUP.map(|volume| {
             until("the policy's backup", PATIENCE, || {
-                let listed = first.json(&["backup", "list", volume]);
+                let listed = first.try_json(&["backup", "list", volume])?;
                 listed["backups"][number - 1]["name"]
                     .as_str()
                     .map(str::to_owned)

@@ -18,7 +18,7 @@ fn carry_out(browser: &Browser, fields: &[(&str, &str)], command: &str, button: 
     browser.click(button);
     until(&format!("the outcome of {command}"), PATIENCE, || {
         let shown = browser.until_shown("");
-        if browser.script("return !!document.getElementById('outcome')") == json!(true) {
+        if browser.try_script("return !!document.getElementById('outcome')")? == json!(true) {
             Ok(())
         } else {
             Err(shown)

@@ -113,7 +113,7 @@ fn a_console_that_is_first_opened_during_an_outage_shows_the_cause_and_the_load_
     let mut nbd = dev.nbd();
     until("a follower to know of the writes", 2 * PATIENCE, || {
         nbd.write_fua(0, &[7; 4096]).unwrap();
-        let usage = dev.json(&["cluster", "usage", "--manager", last["address"].as_str().unwrap()]);
+        let usage = dev.try_json(&["cluster", "usage", "--manager", last["address"].as_str().unwrap()])?;
         let mut steps = usage["steps"].as_array().unwrap().iter();
         if steps.any(|step| step["load"]["writes"].as_u64() > Some(0)) {
             Ok(())
@@ -217,7 +217,7 @@ fn an_empty_cluster_says_so_and_what_is_stale_is_not_shown_as_healthy() {
     assert_eq!(browser.script(greens), json!(false));
     browser.click("Resume");
     until("the colours to return", PATIENCE, || {
-        if browser.script(greens) == json!(true) { Ok(()) } else { Err("grey".to_owned()) }
+        if browser.try_script(greens)? == json!(true) { Ok(()) } else { Err("grey".to_owned()) }
     });
     for manager in ["cluster-manager-1", "cluster-manager-2"] {
         dev.control("stop", manager).ok();
@@ -238,7 +238,7 @@ fn assert_an_update_keeps_what_is_in_use(dev: &Dev, browser: &Browser) {
     browser.script("window.chosen = document.querySelector('tbody a'); chosen.focus()");
     quoin(dev, "volume create above --size 1MiB");
     until("the new row to be the first", PATIENCE, || {
-        let first = browser.script("return document.querySelector('tbody a').text");
+        let first = browser.try_script("return document.querySelector('tbody a').text")?;
         if first == "above" { Ok(()) } else { Err(first.to_string()) }
     });
     let kept = browser.script(

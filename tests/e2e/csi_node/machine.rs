@@ -181,7 +181,8 @@ impl Plugin {
     pub(super) fn until_health(&self, claim: &Claim, reasons: &[&str]) {
         until(&format!("the volume's health to be {reasons:?}"), PATIENCE, || {
             let request = NodeGetVolumeHealthRequest { volume_id: claim.id.clone(), ..Default::default() };
-            let health = call(self.client().node_get_volume_health(request)).unwrap().volume_health.unwrap();
+            let answer = call(self.client().node_get_volume_health(request));
+            let health = answer.map_err(|status| status.to_string())?.volume_health.unwrap();
             let found = health.health_statuses.iter().map(|entry| &entry.reason);
             if found.eq(reasons) { Ok(()) } else { Err(format!("{health:?}")) }
         });
@@ -191,7 +192,8 @@ impl Plugin {
     #[track_caller]
     pub(super) fn until_storage_health(&self, reasons: &[&str]) {
         until(&format!("the storage's health to be {reasons:?}"), PATIENCE, || {
-            let health = call(self.client().node_get_storage_health(NodeGetStorageHealthRequest {})).unwrap();
+            let answer = call(self.client().node_get_storage_health(NodeGetStorageHealthRequest {}));
+            let health = answer.map_err(|status| status.to_string())?;
             let found = health.backend_health.iter().map(|entry| &entry.reason);
             if found.eq(reasons) { Ok(()) } else { Err(format!("{health:?}")) }
         });

@@ -203,7 +203,8 @@ fn measurements_reach_the_managers(World { node, roles, ext4, .. }: &mut World) 
             let managers = crate::identity::managers(roles);
             managers.cluster(async |mut to| to.get_filesystems(request.clone()).await).await
         });
-        match known.unwrap().filesystems.pop().and_then(|filesystem| filesystem.usage) {
+        let mut filesystems = known.map_err(|status| status.to_string())?.filesystems;
+        match filesystems.pop().and_then(|filesystem| filesystem.usage) {
             Some(usage) if usage.used_bytes == used => Result::Ok(()),
             other => Err(format!("{other:?}, not {used}")),
         }

@@ -64,7 +64,7 @@ fn managers_come_back_with_a_new_ca_and_everybody_joins_again() {
         roles.start_again("cluster-manager", "manager-1");
         until_it_succeeds(&roles, "identity list");
         until("the new CA to be recorded", PATIENCE, || {
-            let listed = command(&roles, "identity list --output json").ok().json();
+            let listed = command(&roles, "identity list --output json").answered()?.json();
             let own = Authority::load(&roles.beside("ca.pem")).unwrap().id();
             if listed["cas"][0] == quoin_types::hex::encode(&own) { Ok(()) } else { Err(listed.to_string()) }
         });

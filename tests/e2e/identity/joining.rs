@@ -69,7 +69,7 @@ fn a_script_revokes_with_a_warning_and_the_revoked_are_not_ready_until_they_join
     command(&roles, "identity revoke gateway/gateway-1").ok();
     for (role, name) in [("storage-node", "node-1"), ("storage-node", "node-2"), ("gateway", "gateway-1")] {
         let (_, admin) = roles.admins().into_iter().find(|(process, _)| process == name).unwrap();
-        until(&format!("{name} to be unready"), PATIENCE, || match http::get(admin, "/readyz").unwrap() {
+        until(&format!("{name} to be unready"), PATIENCE, || match http::get(admin, "/readyz")? {
             (503, why) if why.contains("was revoked") => Ok(()),
             (_, answer) => Err(answer),
         });
