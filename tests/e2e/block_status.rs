@@ -82,7 +82,7 @@ fn standard_clients_see_what_changed_since_a_snapshot() {
     let mut nbd = dev.nbd();
     nbd.write(0, &vec![1; 4 * MIB as usize]).unwrap();
     dev.quoin(&["snapshot", "create", "vol1", "monday"]).ok();
-    let (context, former_name) = ("x-quoin:changed-since:monday", "quoin:changed-since:monday");
+    let context = "x-quoin:changed-since:monday";
     assert_eq!(map(&uri, context), [(0, 64 * MIB, 0)]);
     nbd.write(MIB + 100, &[2; 10]).unwrap();
     nbd.zero(2 * MIB, EXTENT as u32).unwrap();
@@ -90,11 +90,10 @@ fn standard_clients_see_what_changed_since_a_snapshot() {
     nbd.zero(32 * MIB, EXTENT as u32).unwrap();
     let changed: Vec<_> = map(&uri, context).into_iter().filter(|part| part.2 == 1).collect();
     assert_eq!(changed, [(MIB, EXTENT, 1), (2 * MIB, EXTENT, 1)]);
-    assert_eq!(map(&uri, former_name), map(&uri, context));
 
     let list = run(&mut program("nbdinfo", &["--json", &uri]), PATIENCE).ok().json();
     let contexts = list["exports"][0]["contexts"].as_array().expect("contexts").clone();
-    for name in ["base:allocation", context, former_name] {
+    for name in ["base:allocation", context] {
         assert!(contexts.iter().any(|context| context == name), "{name}: {list}");
     }
     // There is no context without a snapshot.

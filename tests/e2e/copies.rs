@@ -75,13 +75,13 @@ fn copies_move_and_change_in_number_while_clients_write_and_nodes_die() {
         assert!(!after.contains(node) && after.len() == 3, "{before:?} then {after:?}");
     }
     // To five copies, down to one, and back to three. Then a node is lost during a change.
-    dev.quoin(&["volume", "set-replicas", "vol1", "5"]).ok();
+    dev.quoin(&["volume", "set-copies", "vol1", "5"]).ok();
     assert_eq!(holders(&dev).len(), 5);
-    let warning = dev.quoin(&["volume", "set-replicas", "vol1", "1"]).ok().stderr;
+    let warning = dev.quoin(&["volume", "set-copies", "vol1", "1"]).ok().stderr;
     assert!(warning.contains("is lost if that disk fails"), "{warning}");
     let alone = holders(&dev);
     assert_eq!(alone.len(), 1);
-    dev.quoin(&["volume", "set-replicas", "vol1", "3"]).ok();
+    dev.quoin(&["volume", "set-copies", "vol1", "3"]).ok();
     load.until_more(2000, PATIENCE);
     let leaving = holders(&dev).into_iter().next().expect("three");
     dev.quoin(&["volume", "move", "vol1", "--from", &leaving, "--no-wait"]).ok();
@@ -107,7 +107,7 @@ fn copies_move_and_change_in_number_while_clients_write_and_nodes_die() {
 #[test]
 fn one_of_two_copies_continues_alone_if_allowed_and_gets_another_one() {
     let dev = Dev::start(&["--size", "64MiB"]);
-    let create = ["volume", "create", "pair", "--size", "64MiB", "--replicas", "2", "--min-replicas", "1"];
+    let create = ["volume", "create", "pair", "--size", "64MiB", "--copies", "2", "--min-copies", "1"];
     dev.quoin(&create).ok();
     let mut nbd = dev.try_nbd("pair").unwrap();
     nbd.write_fua(0, &[1; 4096]).unwrap();

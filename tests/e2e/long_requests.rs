@@ -15,7 +15,7 @@ const PASSING_MIN: u64 = 10;
 #[test]
 fn four_gigabytes_of_allocated_zeros_let_other_writes_pass() {
     let dev = Dev::start(&["--size", "64MiB"]);
-    dev.quoin(&["volume", "create", "big", "--size", "5GiB", "--replicas", "1"]).ok();
+    dev.quoin(&["volume", "create", "big", "--size", "5GiB", "--copies", "1"]).ok();
     let (mut zeroing, mut other) = (dev.try_nbd("big").unwrap(), dev.try_nbd("big").unwrap());
     let figures = |name: &str| -> u64 {
         let of = |node| dev.node_metric(node, name).unwrap() as u64;

@@ -50,7 +50,7 @@ fn another_manager_leads_when_an_operator_wants_it() {
     // Quotas are known to the next leader.
     dev.quoin(&["quota", "set", "team/", "1GiB"]).ok();
     dev.quoin(&["manager", "transfer-leader"]).ok();
-    let create = |size| dev.quoin(&["volume", "create", "team/db", "--replicas", "1", "--size", size]);
+    let create = |size| dev.quoin(&["volume", "create", "team/db", "--copies", "1", "--size", size]);
     let refused = create("2GiB").code(1);
     assert!(refused.stderr.contains("quota") && refused.stderr.contains("quoin quota set"), "{refused:?}");
     create("1GiB").ok();

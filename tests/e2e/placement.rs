@@ -9,7 +9,7 @@ fn copies_go_where_they_are_wanted_and_say_why() {
     let mut roles = Roles::start();
     let address = roles.start_gateway_with("gateway-1", "machine = \"node-3\"");
     let create =
-        ["volume", "create", "db", "--size", "64MiB", "--replicas", "2", "--on", "ssd=true", "--local"];
+        ["volume", "create", "db", "--size", "64MiB", "--copies", "2", "--on", "ssd=true", "--local"];
     roles.quoin(&["node", "label", "node-1", "ssd=true", "rack=7"]).ok();
     roles.quoin(&["node", "label", "node-1", "ssd=\u{1b}[2J"]).code(2);
     let refused = roles.quoin(&create).code(1);

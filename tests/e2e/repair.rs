@@ -51,7 +51,7 @@ fn the_data_outlives_all_the_copies_that_it_was_written_to() {
     let work = load.stop();
     assert_eq!(work.errors, Vec::<String>::new());
     work.verify(&mut nbd);
-    roles.quoin(&["status", "--wait", "--timeout", "60s"]).ok();
+    roles.quoin(&["status", "--wait=60s"]).ok();
     // If it returns after all, it drops what it has.
     roles.start_again("storage-node", "node-1");
     until_empty(&roles, "node-1", "online");

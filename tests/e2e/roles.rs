@@ -47,7 +47,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     roles.terminate("manager-1", PATIENCE).ok();
     let node = roles.json(&["node", "show", "node-3"]);
     assert_eq!(node["health"], "unreachable", "{node}");
-    let volume = ["volume", "create", "w", "--size", "64MiB", "--replicas", "2", "--output", "json"];
+    let volume = ["volume", "create", "w", "--size", "64MiB", "--copies", "2", "--output", "json"];
     let volume = roles.quoin(&volume).ok().json();
     let replicas = volume["segments"][0]["replicas"].as_array().cloned().unwrap_or_default();
     assert!(replicas.len() == 2 && replicas.iter().all(|replica| replica["node"] != node["id"]), "{volume}");

@@ -15,7 +15,7 @@ fn a_copy_finishes_although_no_snapshot_lives_long_enough_to_be_copied() {
     let dev = Dev::start(&["--size", "64MiB"]);
     let mut nbd = dev.nbd();
     COLD.step_by(MIB as usize).for_each(|offset| nbd.write(offset, &vec![7; MIB as usize]).unwrap());
-    dev.quoin(&["volume", "set-replicas", "vol1", "2"]).ok();
+    dev.quoin(&["volume", "set-copies", "vol1", "2"]).ok();
     let replicas =
         || dev.json(&["volume", "show", "vol1"])["segments"][0]["replicas"].as_array().cloned().unwrap();
     let holders: Vec<_> = replicas().into_iter().filter(|replica| replica["role"] == "voter").collect();
@@ -31,7 +31,7 @@ fn a_copy_finishes_although_no_snapshot_lives_long_enough_to_be_copied() {
 
     let load = Load::start(dev.nbd_address(), "vol1", PLAN);
     dev.quoin(&["snapshot", "create", "vol1", "s0"]).ok();
-    dev.quoin(&["volume", "set-replicas", "vol1", "3", "--no-wait"]).ok();
+    dev.quoin(&["volume", "set-copies", "vol1", "3", "--no-wait"]).ok();
     let mut taken = 0;
     until("the third copy", 2 * PATIENCE, || {
         taken += 1;

@@ -36,8 +36,7 @@ pub(crate) fn until_in_sync(dev: &Dev, name: &str, copies: usize) {
 /// Creates `pair` on nodes 2 and 3, and checks that its copy on node 3 catches up after a reboot by its changes alone.
 fn rebooted_pair(dev: &Dev) -> Nbd {
     dev.quoin(&["node", "cordon", "node-1"]).ok();
-    dev.quoin(&["volume", "create", "pair", "--size", "64MiB", "--replicas", "2", "--min-replicas", "1"])
-        .ok();
+    dev.quoin(&["volume", "create", "pair", "--size", "64MiB", "--copies", "2", "--min-copies", "1"]).ok();
     dev.quoin(&["node", "uncordon", "node-1"]).ok();
     let mut nbd = dev.try_nbd("pair").unwrap();
     nbd.write_fua(0, &vec![1; 16 * MIB as usize]).unwrap();

@@ -25,7 +25,7 @@ fn filesystems_are_written_back_and_do_not_hold_up_a_shutdown() {
         let ran = roles.quoin(&["node", "label", "node-4", "here=yes"]);
         if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
     });
-    roles.quoin(&["volume", "create", "v", "--size", "32MiB", "--replicas", "1", "--on", "here=yes"]).ok();
+    roles.quoin(&["volume", "create", "v", "--size", "32MiB", "--copies", "1", "--on", "here=yes"]).ok();
     let gateway = roles.start_gateway_with("gateway-a", "shutdown_wait = \"1h\"");
     let mut guest =
         Guest::boot_shell((0, 0), &format!("export QUOIN_GATEWAY={HOST}:{}{SETUP}", gateway.port()));

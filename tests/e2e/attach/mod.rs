@@ -438,7 +438,7 @@ echo "COMPLAINTS $(dmesg | grep -c -e 'I/O error' -e 'timed out' || true)"
 #[test]
 fn a_large_disk_is_zeroed_and_discarded_without_a_timeout() {
     let mut roles = Roles::start();
-    roles.quoin(&["volume", "create", "team/db", "--size", "6GiB", "--replicas", "1"]).ok();
+    roles.quoin(&["volume", "create", "team/db", "--size", "6GiB", "--copies", "1"]).ok();
     let gateway = free_address();
     let mut guest = Guest::boot_with(RECENT, &script(gateway, ZEROED));
     guest.line("WAITING", PATIENCE);

@@ -43,7 +43,7 @@ fn snapshots_clones_moves_backups_and_restores_need_nothing_that_is_refused() {
     // Without clients, a steward does the work.
     command(&roles, "volume create clone --from db@monday").ok();
     command(&roles, "volume flatten clone").ok();
-    command(&roles, "volume set-replicas clone 4").ok();
+    command(&roles, "volume set-copies clone 4").ok();
     assert_holds(gateway, "clone", 1);
 
     command(&roles, "backup create db@monday").ok();
