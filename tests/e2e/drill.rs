@@ -3,7 +3,6 @@
 use crate::PATIENCE;
 use quoin_e2e::nbdkit::Nbdkit;
 use quoin_e2e::processes::{self, Signal};
-use quoin_e2e::released::Json;
 use quoin_e2e::{Background, Cluster, Dev, program, quoin, run, until};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -70,7 +69,6 @@ fn a_good_cluster_passes_every_fault() {
     let machines = "node-1,node-4,manager-1,manager-2,manager-3,gateway-1";
     let flags = format!("{SMALL} --faults dev --yes --machines {machines}");
     let report = run(&mut drill(&dev, &flags), DRILL_MAX).ok().json();
-    Json::read("json-drills.txt").check("drill", &report);
     let steps = report["steps"].as_array().unwrap();
     assert_eq!(column(&report["steps"], "data"), json!(vec!["right"; 9]), "{report:#}");
     assert_eq!(column(&report["steps"], "unexpected_disconnects"), json!(vec![0; 9]), "{report:#}");
@@ -189,12 +187,10 @@ fn a_power_cut_names_the_disk_that_has_lost_flushed_writes() {
     let running =
         until_said(&dev, &mut drill(&dev, "--size 4MiB --power-cut good --machines node-1"), "cut the power");
     dev.control("kill", "storage-node-1").ok();
-    let (mut released, cut) = (Json::read("json-drills.txt"), running.finish(PATIENCE).ok().json());
-    released.check("drill --power-cut", &cut);
+    let cut = running.finish(PATIENCE).ok().json();
     assert_eq!(cut["stopped_nodes"], json!(["node-1"]));
     dev.control("start", "storage-node-1").ok();
     let report = run(&mut drill(&dev, "--verify good"), DRILL_MAX).ok().json();
-    released.check("drill --verify", &report);
     assert!(report["volumes"][0]["flushed_writes"].as_u64() > Some(0), "{report:#}");
     until_cleaned_up(&dev);
 

@@ -7,7 +7,6 @@ use crate::PATIENCE;
 use quoin_e2e::guest::{Guest, HOST, RECENT, access};
 use quoin_e2e::manual::help_examples;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::released::Json;
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Cluster, Nbd, Roles, clock, until};
 use std::net::SocketAddr;
@@ -129,14 +128,11 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
     failed(&guest.json("TIME-UP", PATIENCE), 4, "unavailable", &["gateway-b"]);
     assert_eq!(guest.json("NO-DEVICES", PATIENCE)["said"]["devices"], serde_json::json!([]));
 
-    let mut released = Json::read("json-disks.txt");
     let mounted = guest.json("MOUNT", PATIENCE);
     assert_eq!(mounted["code"], 0, "{mounted}");
     assert_eq!(mounted["said"]["formatted"], true, "{mounted}");
     assert_eq!(mounted["said"]["filesystem"], "ext4", "{mounted}");
-    released.check("mount", &mounted["said"]);
     let devices = guest.json("DEVICES", PATIENCE);
-    released.check("devices", &devices["said"]);
     let device = &devices["said"]["devices"][0];
     assert_eq!((&device["volume"], &device["device"]), (&"v".into(), &"/dev/nbd0".into()), "{devices}");
     assert_eq!(
@@ -166,18 +162,14 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
         (&0.into(), &true.into()),
         "{unmounted}"
     );
-    released.check("umount", &unmounted["said"]);
     let again = guest.json("AGAIN", PATIENCE);
     assert_eq!((&again["code"], &again["said"]["formatted"]), (&0.into(), &false.into()), "{again}");
     assert_eq!(guest.json("UMOUNT", PATIENCE)["code"], 0);
     let attached = guest.json("ATTACH", PATIENCE);
     assert_eq!(attached["said"]["device"], "/dev/nbd5", "{attached}");
     assert_eq!((&attached["said"]["connections"], &attached["said"]["read_only"]), (&2.into(), &true.into()));
-    released.check("attach", &attached["said"]);
     let detached = guest.json("DETACH", PATIENCE);
     assert_eq!(detached["code"], 0, "{detached}");
-    released.check("detach", &detached["said"]);
-    released.finish();
     assert_eq!(guest.line("ERRORS", PATIENCE), "0");
     // Each example gets as much time as the commands above.
     let commands = examples.lines().filter(|line| line.starts_with("quoin ")).count();

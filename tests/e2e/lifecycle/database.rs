@@ -9,8 +9,8 @@ use quoin_e2e::{Background, target};
 use std::collections::BTreeSet;
 
 const UPGRADE_PAGE: &str = "docs/cluster/upgrading.md";
-/// How the manual of 0.4.0 mounts a volume at boot.
-const FORMER_RECIPE: &str = "
+/// Mounts a volume at boot through the unit of its disk, as the manual also allows.
+const MOUNT_BY_UNIT: &str = "
     echo 'ATTACH_OPTIONS=--device /dev/nbd0' >/etc/quoin/attach-db.env
     echo '/dev/nbd0 /mnt/db FILESYSTEM discard,_netdev,nofail,x-systemd.requires=quoin-attach@db.service,x-systemd.device-timeout=0 0 2' >>/etc/fstab
     systemctl daemon-reload; systemctl start /mnt/db";
@@ -30,7 +30,7 @@ fn a_database_keeps_every_confirmed_row_on_debian_13() {
 }
 
 fn a_database_keeps_every_confirmed_row(release: u32, filesystem: &str) {
-    let released = target().join("released/81f4ca6e/quoin.deb");
+    let released = target().join("released/d345549f/quoin.deb");
     let machines = Machines::start_with(3, Some(System::Debian(release)), &released);
     let [server, others @ ..] = machines.all() else { unreachable!() };
     install(&machines, filesystem);
@@ -42,7 +42,7 @@ fn a_database_keeps_every_confirmed_row(release: u32, filesystem: &str) {
 
     stays(&|| upgrade(&machines));
     stays(&|| drop(server.sh("systemctl kill --signal=KILL quoin-attach@db").ok()));
-    // The process of this disk is still the old one, in a login's session.
+    // This disk has no line in /etc/fstab, and must be unmounted in time all the same.
     under_load(server, &|| {
         server.sh(&write_files("/mnt/trial")).ok();
         server.reboot();
@@ -51,7 +51,7 @@ fn a_database_keeps_every_confirmed_row(release: u32, filesystem: &str) {
     server.sh("quoin mount trial /mnt/trial").ok();
     assert_has_files(server, "/mnt/trial");
 
-    // As before, stopping the disk's unit stops what needs it. The README's mount takes its place.
+    // Stopping the disk's unit stops what needs it. The README's mount takes its place.
     server.sh("systemctl stop quoin-attach@db; if pgrep postgres || quoin devices db; then exit 1; fi").ok();
     server
         .sh(&format!("sed -i /nbd0/d /etc/fstab; {}; systemctl start postgresql", readme("quoin mount")))
@@ -93,7 +93,7 @@ fn install(machines: &Machines, filesystem: &str) {
             readme("volume create")
         ))
         .ok();
-    server.sh(&FORMER_RECIPE.replace("FILESYSTEM", filesystem)).ok();
+    server.sh(&MOUNT_BY_UNIT.replace("FILESYSTEM", filesystem)).ok();
     server.sh("quoin volume create trial --size 16MiB; quoin mount trial /mnt/trial").ok();
 
     let needs = example(ATTACH_PAGE, "RequiresMountsFor").replace("vol1", "db");
@@ -118,11 +118,12 @@ fn upgrade(machines: &Machines) {
             until_healthy(machine);
         }
     }
-    // These have the last release's program open.
-    let left = machines
-        .host(1)
-        .sh("for pid in $(pgrep -x quoin); do readlink /proc/$pid/exe; done | grep -c deleted");
-    assert_eq!(left.ok().stdout.trim(), "1", "only the disk without a unit keeps the old version");
+    let programs =
+        machines.host(1).sh("for pid in $(pgrep -x quoin); do readlink /proc/$pid/exe; done").ok().stdout;
+    assert!(
+        programs.contains("quoin") && !programs.contains("deleted"),
+        "the last release still runs: {programs}"
+    );
 }
 
 /// As a UPS orders it. The idle machines get the order first, and a service takes its time to save its state.

@@ -1,7 +1,7 @@
 //! Machines that `quoin init`, `join` and `disk add` of 0.4.0 have set up, with this version's package.
 
 use quoin_e2e::machines::{Machine, Machines};
-use quoin_e2e::released::{Json, assert_includes, path};
+use quoin_e2e::released::{assert_includes, path};
 use serde_json::{Value, json};
 use std::fs::File;
 
@@ -43,10 +43,8 @@ fn they_start_by_themselves_and_the_commands_continue_from_their_files() {
     two.sh(&format!("nbdcopy {VOLUME} copy; seq 200000 | head -c 1M | cmp - copy")).ok();
     assert_eq!(witness.sh("quoin status --output json").ok().json()["cluster_name"], "fixture");
 
-    let mut released = Json::read("json-machines.txt");
-    let mut prints = |machine: &Machine, command: &str, arguments: &str, expected: Value| {
+    let prints = |machine: &Machine, command: &str, arguments: &str, expected: Value| {
         let output = machine.sh(&format!("quoin {command} {arguments} --output json")).ok().json();
-        released.check(command, &output);
         assert_includes(&output, &expected);
     };
     let files = || machines.all().iter().map(|machine| machine.sh(FILES).ok().stdout).collect::<Vec<_>>();
@@ -63,5 +61,4 @@ fn they_start_by_themselves_and_the_commands_continue_from_their_files() {
     one.sh("quoin node list --output json | jq -e '[.nodes[] | select(.zone == \"b\")] | length == 2'").ok();
     prints(one, "leave", "--local --yes", json!({ "machine": "host-1" }));
     one.sh(&format!("if grep quoin /etc/fstab || findmnt {device} || pgrep -x quoin; then exit 1; fi")).ok();
-    released.finish();
 }

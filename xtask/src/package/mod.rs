@@ -36,7 +36,7 @@ const FORMATS: [(&str, &str, Write); 4] = [
 
 /// What packages are made from.
 struct Contents {
-    /// These may be the sources of the last release, which lack what was added since.
+    /// These may be the sources of the last release.
     sources: PathBuf,
     version: &'static str,
     architecture: Architecture,

@@ -26,7 +26,7 @@ pub(super) fn write_root(root: &Path, contents: &Contents, zsh: &str) -> Result<
     write(&root.join("usr"), contents, zsh)?;
     // Empty, so that the package manager never touches what administrators put there.
     make_dir(&root.join("etc/quoin"))?;
-    copy_if_there(&contents.sources.join("deploy/needrestart"), &root.join("etc/needrestart/conf.d"), 0o644)
+    copy(&contents.sources.join("deploy/needrestart"), &root.join("etc/needrestart/conf.d"), 0o644)
 }
 
 /// Writes the files below `prefix`, which is `/usr` on a system. Its zsh looks for completions in `share/zsh` and this
@@ -52,9 +52,9 @@ pub(super) fn write(prefix: &Path, contents: &Contents, zsh: &str) -> Result<(),
     }
     copy(&sources.join("deploy/systemd"), &prefix.join("lib/systemd/system"), 0o644)?;
     copy(&sources.join("deploy/udev"), &prefix.join("lib/udev/rules.d"), 0o644)?;
-    copy_if_there(&sources.join("deploy/firewalld"), &prefix.join("lib/firewalld/services"), 0o644)?;
+    copy(&sources.join("deploy/firewalld"), &prefix.join("lib/firewalld/services"), 0o644)?;
     for (name, dir) in [("mount.quoin", "sbin"), ("quoin-fstab-generator", "lib/systemd/system-generators")] {
-        copy_if_there(&sources.join("deploy/fstab").join(name), &prefix.join(dir).join(name), 0o755)?;
+        copy(&sources.join("deploy/fstab").join(name), &prefix.join(dir).join(name), 0o755)?;
     }
     let documents = share.join("doc/quoin");
     DOCUMENTS.iter().try_for_each(|name| copy(&sources.join(name), &documents.join(name), 0o644))?;
@@ -70,7 +70,7 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), String> {
     fs::create_dir_all(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Like [`copy`], for what not all packages or releases have.
+/// Like [`copy`], for what not all packages have.
 pub(super) fn copy_if_there(from: &Path, to: &Path, mode: u32) -> Result<(), String> {
     if from.exists() { copy(from, to, mode) } else { Ok(()) }
 }
