@@ -1,39 +1,32 @@
-//! Which versions may take part in a running cluster. Every role that is too old gets the same refusal.
-//!
-//! This says nothing about stored data, which opens whatever release wrote it.
+//! Refuses roles that are too old to take part in a running cluster, all with the same words.
 
 use crate::refused::Refused;
+use quoin_types::Release;
 use std::fmt::Display;
 
 /// The code of the refusal.
 pub(crate) const TOO_OLD: &str = "too_old";
-/// The major and minor number of the oldest release that can run beside this one.
-const OLDEST: (u32, u32) = (0, 5);
 
 /// Refuses a peer unless its version is recent enough. One that names none is too old.
 pub(crate) fn check(peer: impl Display, version: &str) -> Result<(), Refused> {
-    match release_of(version) {
-        Some(release) if release >= OLDEST => Ok(()),
+    match Release::of(version) {
+        Some(release) if release >= Release::OLDEST => Ok(()),
         release => Err(too_old(peer, release)),
     }
 }
 
 /// The way out is part of the message, because some old roles show no hint.
-pub(crate) fn too_old(peer: impl Display, release: Option<(u32, u32)>) -> Refused {
-    let name = |(major, minor)| format!("{major}.{minor}.0");
-    let oldest = name(OLDEST);
-    let version =
-        release.map_or_else(|| format!("a version before {oldest}"), |it| format!("version {}", name(it)));
-    let message = format!(
-        "{peer} runs {version}, which is too old for this cluster: upgrade it to {oldest} first, or stop the whole \
-         cluster and upgrade everything at once"
-    );
-    Refused::precondition(TOO_OLD, message, "")
-}
-
-fn release_of(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.split('.').map(|number| number.parse().ok());
-    Some((numbers.next()??, numbers.next()??))
+pub(crate) fn too_old(peer: impl Display, release: Option<Release>) -> Refused {
+    let version = match release {
+        Some(release) => format!("version {release}"),
+        None => format!("a version before {}", Release::OLDEST),
+    };
+    let way = Release::way_to_upgrade("it");
+    Refused::precondition(
+        TOO_OLD,
+        format!("{peer} runs {version}, which is too old for this cluster: {way}"),
+        "",
+    )
 }
 
 #[cfg(test)]

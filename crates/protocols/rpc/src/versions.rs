@@ -6,11 +6,10 @@
 use crate::headers::Link;
 use crate::{ClusterClient, Refusal, is_unreachable};
 use quoin_api::v1::{ListManagersRequest, Manager, ManagerRole};
+use quoin_types::Release;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::{Code, Status};
 
-/// The major and minor version of the oldest managers that this program works with.
-const OLDEST: (u32, u32) = (0, 5);
 /// The code of the refusal.
 pub(crate) const OLD_MANAGERS: &str = "old_managers";
 
@@ -41,7 +40,7 @@ impl Versions {
 fn judge(managers: &[Manager]) -> Result<bool, Status> {
     let running =
         Vec::from_iter(managers.iter().filter(|one| one.reachable && one.role() != ManagerRole::Waiting));
-    let is_old = |one: &&&Manager| major_and_minor(&one.version).is_some_and(|version| version < OLDEST);
+    let is_old = |one: &&&Manager| Release::of(&one.version).is_some_and(|release| release < Release::OLDEST);
     let found = match running.iter().find(is_old) {
         Some(old) => format!("the cluster manager at {} runs version {}", old.address, old.version),
         // A manager may not know the versions of the others yet, but it names its own.
@@ -50,20 +49,12 @@ fn judge(managers: &[Manager]) -> Result<bool, Status> {
         }
         None => "the cluster managers run a version before 0.3.0".to_owned(),
     };
-    let oldest = format!("{}.{}.0", OLDEST.0, OLDEST.1);
     let refusal = Refusal {
         code: OLD_MANAGERS.to_owned(),
-        message: format!("{found}, and this program needs {oldest} or later"),
-        hint: format!(
-            "upgrade the cluster to {oldest} first, or stop the whole cluster and upgrade everything at once"
-        ),
+        message: format!("{found}, and this program needs {} or later", Release::OLDEST),
+        hint: Release::way_to_upgrade("the cluster"),
     };
     Err(refusal.into_status(Code::FailedPrecondition))
-}
-
-fn major_and_minor(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.split('.').map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 #[cfg(test)]
