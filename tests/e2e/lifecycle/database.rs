@@ -30,7 +30,7 @@ fn a_database_keeps_every_confirmed_row_on_debian_13() {
 }
 
 fn a_database_keeps_every_confirmed_row(release: u32, filesystem: &str) {
-    let released = target().join("released/d345549f/quoin.deb");
+    let released = target().join("released").join(quoin_e2e::released::LAST).join("quoin.deb");
     let machines = Machines::start_with(3, Some(System::Debian(release)), &released);
     let [server, others @ ..] = machines.all() else { unreachable!() };
     install(&machines, filesystem);

@@ -61,6 +61,7 @@ pub(crate) fn configure(
             builder.with_client_cert_verifier(verifier.build().map_err(credentials("the clients' CA"))?)
         }
     };
+    check_blocks("the key", key)?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(credentials("the key"))?;
     let chain = certificates("the certificate", chain)?;
     let mut config =
@@ -93,9 +94,26 @@ pub(crate) fn names(der: &[u8]) -> Vec<String> {
 }
 
 fn certificates(what: &'static str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    check_blocks(what, text)?;
     let list: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(text).collect();
     let list = list.map_err(credentials(what))?;
     if list.is_empty() { Err(missing(what)) } else { Ok(list) }
+}
+
+/// The parser would silently skip a block that is indented, or that `cat` has put behind a byte order mark.
+fn check_blocks(what: &'static str, text: &[u8]) -> Result<(), TlsError> {
+    const BEGIN: &[u8] = b"-----BEGIN ";
+    let is_shifted = |line: &[u8]| {
+        let rest = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii_start();
+        rest.starts_with(BEGIN) && rest != line
+    };
+    match text.split(|byte| *byte == b'\n').position(is_shifted) {
+        Some(index) => Err(credentials(what)(format!(
+            "line {} is indented, or begins with a byte order mark",
+            index + 1
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn missing(what: &'static str) -> TlsError {
@@ -108,8 +126,19 @@ fn credentials<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> Tl
 
 #[cfg(test)]
 mod tests {
-    use super::names;
+    use super::{certificates, names};
     use rcgen::{CertificateParams, DnType, KeyPair};
+
+    #[test]
+    fn a_block_that_would_be_skipped_is_refused() {
+        let block = "-----BEGIN CERTIFICATE-----\r\nAA==\r\n-----END CERTIFICATE-----\r\n";
+        let read = |before: &str| certificates("the chain", format!("{block}{before}{block}").as_bytes());
+        assert_eq!(read("").unwrap().len(), 2);
+        for before in ["  ", "\u{feff}"] {
+            let said = read(before).unwrap_err().to_string();
+            assert_eq!(said, "the chain: line 4 is indented, or begins with a byte order mark");
+        }
+    }
 
     #[test]
     fn a_certificate_has_its_common_name_and_its_dns_names() {
