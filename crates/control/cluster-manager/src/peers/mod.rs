@@ -286,7 +286,10 @@ impl Peers {
         for address in known.into_iter().chain([who.address.clone()]) {
             let is_new = self.manager_at(&address).is_none_or(|there| there != who);
             let may_be_asked = is_peer || self.named.contains_key(&address) || is_member_at(state, &address);
-            if is_new && may_be_asked {
+            // One that is too old always seems new, and each greeting may make it greet again.
+            if may_be_asked && self.too_old_at(&address).is_some() {
+                self.recheck(&address, now);
+            } else if may_be_asked && is_new {
                 self.check_now(&address, now);
             }
         }

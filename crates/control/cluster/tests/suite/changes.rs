@@ -14,7 +14,15 @@ use quoin_types::{DiskId, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, Repli
 
 /// A volume `v` on five nodes, with all its replicas created, and attached under epoch 1.
 fn attached(replicas: u32, min_replicas: Option<u32>) -> State {
-    let mut state = initialised_with(5);
+    attached_in(initialised_with(5), replicas, min_replicas)
+}
+
+/// The same in a format in which a copy that loses its vote is dropped at once.
+fn attached_in_format_5(replicas: u32, min_replicas: Option<u32>) -> State {
+    attached_in(crate::support::in_old_format(quoin_cluster::Format::V5, 5), replicas, min_replicas)
+}
+
+fn attached_in(mut state: State, replicas: u32, min_replicas: Option<u32>) -> State {
     let create = Command::CreateVolume(CreateVolume {
         name: "v".to_owned(),
         size_bytes: 2 * 65536,
@@ -214,11 +222,11 @@ fn a_learner_whose_disk_is_replaced_ends_the_change() {
 }
 
 #[test]
-fn a_volume_goes_on_with_one_of_two_copies_only_if_its_owner_allows_it() {
-    let mut state = attached(2, None);
+fn in_format_5_a_volume_goes_on_with_one_of_two_copies_only_if_its_owner_allows_it() {
+    let mut state = attached_in_format_5(2, None);
     lose_node(&mut state, 2);
     assert!(matches!(shrink(&mut state, 2), Err(Refusal::MayNotShrink { .. })), "not allowed");
-    let mut state = attached(2, Some(1));
+    let mut state = attached_in_format_5(2, Some(1));
     assert!(matches!(shrink(&mut state, 2), Err(Refusal::MayNotShrink { .. })), "its node is online");
     lose_node(&mut state, 2);
     shrink(&mut state, 2).unwrap();
@@ -230,7 +238,7 @@ fn a_volume_goes_on_with_one_of_two_copies_only_if_its_owner_allows_it() {
     enter_joint(&mut state).unwrap();
     finish(&mut state).unwrap();
     assert_eq!(roles(&state), [(1, VOTER), (3, VOTER)]);
-    let mut state = attached(3, Some(1));
+    let mut state = attached_in_format_5(3, Some(1));
     lose_node(&mut state, 3);
     assert!(
         matches!(shrink(&mut state, 3), Err(Refusal::MayNotShrink { .. })),
@@ -239,8 +247,8 @@ fn a_volume_goes_on_with_one_of_two_copies_only_if_its_owner_allows_it() {
 }
 
 #[test]
-fn shrinking_does_not_disturb_a_learner_and_keeps_the_last_copy() {
-    let mut state = attached(2, Some(1));
+fn in_format_5_shrinking_does_not_disturb_a_learner_and_keeps_the_last_copy() {
+    let mut state = attached_in_format_5(2, Some(1));
     begin(&mut state, &[3], &[2]).unwrap();
     lose_node(&mut state, 2);
     shrink(&mut state, 2).unwrap();
@@ -250,7 +258,7 @@ fn shrinking_does_not_disturb_a_learner_and_keeps_the_last_copy() {
     finish(&mut state).unwrap();
     assert_eq!(roles(&state), [(1, VOTER), (3, VOTER)]);
     // The replica that was to leave is the only one left.
-    let mut state = attached(2, Some(1));
+    let mut state = attached_in_format_5(2, Some(1));
     begin(&mut state, &[], &[1]).unwrap();
     lose_node(&mut state, 2);
     shrink(&mut state, 2).unwrap();

@@ -63,8 +63,8 @@ fn a_loss_that_a_steward_finds_is_still_known_when_clients_return() {
 }
 
 #[test]
-fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
-    let mut state = cluster();
+fn in_format_5_a_lost_node_is_told_of_once_and_not_for_each_copy() {
+    let mut state = in_old_format(Format::V5, 4);
     assert_eq!(told(&state, 3), [("node_joined", "node-4")]);
     let proposal =
         Proposal { request: RequestId([1; 16]), unix_ms: 5000, actor: String::new(), command: create() };

@@ -86,9 +86,10 @@ fn nothing_is_placed_on_a_node_that_went_after_the_proposal() {
     };
     let gone = vec![seen(&state, 2, Some(Cause::Silent))];
     conclude(&mut state, 100, gone);
-    let refused = apply(&mut state, &create(3));
-    assert_eq!(refused, Err(Refusal::TooFewNodes { replicas: 3, candidates: 2 }));
-    apply(&mut state, &create(2)).unwrap();
+    let refused = apply(&mut state, &create(4));
+    assert!(matches!(refused, Err(Refusal::TooFewNodes { replicas: 4, .. })), "{refused:?}");
+    // C9: it begins with the two copies that have a place.
+    apply(&mut state, &create(3)).unwrap();
     assert_eq!(state.replica_count_on(NodeId(2)), 0);
     let volume = state.volume_named("v").unwrap();
     assert_eq!((volume.segments[0].replicas.len(), volume.stage()), (2, VolumeStage::Creating));

@@ -69,9 +69,11 @@ fn copies_go_to_different_machines() {
 
 #[test]
 fn copies_on_one_machine_are_moved_apart() {
-    let mut state = on_machines(&["a", "a", "a", "b", "c"]);
+    let mut state = on_machines(&["a", "a", "a"]);
     create(&mut state, 3, 1..=3).unwrap();
     settle(&mut state);
+    register(&mut state, 4, 1, "b");
+    register(&mut state, 5, 1, "c");
     let volume = state.volume_named("v").unwrap();
     // The copy on node 2 is the one that would be missed most.
     let worth = |replica: &Replica| u32::from(replica.node == NodeId(2));

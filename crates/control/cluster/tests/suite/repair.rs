@@ -446,7 +446,8 @@ fn a_volume_that_continues_with_one_of_two_copies_gets_another_one() {
     let remove = segment.replicas.iter().find(|replica| replica.node == NodeId(2)).unwrap().id;
     assert_eq!(begun(&plan_after(&state, 0, &candidates([1, 3, 4]))), []);
     apply(&mut state, &Command::Shrink(Shrink { volume, epoch: Epoch(1), segment: at, remove })).unwrap();
-    let plan = plan_after(&state, 0, &candidates([1, 3, 4]));
+    assert_eq!(begun(&plan_after(&state, 0, &candidates([1, 3, 4]))), [], "its outdated copy may come back");
+    let plan = plan_after(&state, 11, &candidates([1, 3, 4]));
     assert_eq!(begun(&plan), [(2, 0, vec![4])]);
     assert_eq!(plan.begin[&volume][0].remove, []);
 }

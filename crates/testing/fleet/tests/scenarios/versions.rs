@@ -206,7 +206,7 @@ fn a_gateway_that_names_its_version_only_in_heartbeats_is_judged_by_those() {
         let attached = fleet.call(v1::AttachRequest { version: String::new(), ..attach });
         let refusal = (index == 0).then(|| refusal_of("gateway new-0", "version 0.4.0"));
         assert_eq!(attached.err().map(|refused| refused.message), refusal);
-        assert_eq!(lineage::named(&fleet, "volume-2").epoch.0, index as u64);
+        assert_eq!(lineage::named(&fleet, "volume-2").attachment.is_some(), index == 1);
     }
     assert_says(&fleet, "gateway new-0 is refused: gateway new-0 runs version 0.4.0");
     assert!(fleet.status(true).gateways.iter().all(|gateway| gateway.id != "new-0"));

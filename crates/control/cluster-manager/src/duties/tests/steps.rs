@@ -310,7 +310,7 @@ fn a_volume_continues_with_one_of_two_copies_if_that_is_whole() {
         matches!(&steps[..], [Command::Shrink(Shrink { segment: SegmentAt { index: 0, .. }, .. })]),
         "{steps:?}"
     );
-    assert_eq!(leader.roles(0), [(1, ReplicaRole::Voter)]);
+    assert_eq!(leader.roles(0), [(1, ReplicaRole::Voter), (2, ReplicaRole::Learner)]);
     leader.hear("gw", 1, 102, Some(report));
     assert_eq!(leader.look(102), []);
 }
