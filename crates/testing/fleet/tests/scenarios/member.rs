@@ -354,6 +354,7 @@ fn a_stopping_node_is_answered_once_the_state_says_so() {
             disk: vec![7; 16],
             start_count: 1,
             leaving,
+            disk_format: 5,
             ..v1::NodeHeartbeatRequest::default()
         })
     };
