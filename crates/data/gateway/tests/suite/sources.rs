@@ -316,8 +316,8 @@ fn a_fill_says_when_giving_up_the_source_would_lose_only_what_is_damaged() {
     let mut run = Run::new(1, 1, 1, 4);
     (0..4).for_each(|extent| run.write(extent * EXTENT..(extent + 1) * EXTENT, extent as u8 + 1));
     let source = run.world.freeze();
-    // Until the data has left the journal.
     run.steps(20_000);
+    run.world.store_entries(0);
     assert!(run.world.rot_at(0, 0, 1, false));
     run.world.clone_from(source);
     run.world.begin_filling();
@@ -347,8 +347,8 @@ fn a_damaged_map_entry_is_never_guessed_and_hides_no_other_extent() {
     for nodes in [1, 3] {
         let mut run = Run::cloned(nodes);
         run.write(EXTENT..2 * EXTENT, 9);
-        // Until the entry has left the journal.
         run.steps(20_000);
+        run.world.store_entries(0);
         assert!(run.world.rot_at(0, 0, 1, true));
         run.world.restart_gateway();
         run.check(2 * EXTENT..4 * EXTENT);

@@ -513,6 +513,8 @@ fn bit_rot_is_repaired_without_any_client() {
         let ticket = run.world.submit(ClientOperation::Flush);
         assert_eq!(run.world.answer(ticket), Ok(Reply::Done));
         run.world.mend();
+        run.world.store_entries(1);
+        run.world.mend();
         let extents = SEGMENT_BYTES >> 16;
         for (segment, extent) in
             (0..SEGMENTS as usize).flat_map(|segment| (0..extents).map(move |e| (segment, e)))

@@ -693,6 +693,28 @@ impl World {
             .collect()
     }
 
+    /// Restarts a node with all entries in the files of its maps. An idle node keeps the last ones in its checkpoint.
+    pub(crate) fn store_entries(&mut self, index: usize) {
+        self.kill(index, false);
+        let slot = &self.slots[index];
+        let (boot, options) = (BootId([slot.boot; 16]), options(self.spec.segment_bytes));
+        let (mut engine, _) = Engine::open(Arc::new(slot.dir.clone()), None, boot, options).unwrap();
+        // Each checkpoint stores the entries of at least one chunk.
+        for (id, meta) in Vec::from_iter(engine.replicas().map(|(id, copy)| (id, copy.meta.clone()))) {
+            engine.put_meta(id, meta, None).unwrap();
+            engine.commit().unwrap();
+            let job = engine.start_sync().unwrap();
+            engine.finish_sync(job.run()).unwrap();
+            while let Some(job) = engine.start_apply() {
+                engine.finish_apply(job.run()).unwrap();
+            }
+            let job = engine.start_checkpoint(true).unwrap();
+            engine.finish_checkpoint(job.run()).unwrap();
+        }
+        engine.shutdown().unwrap();
+        self.start(index);
+    }
+
     /// Bit rot: flips a bit of a block or of a map entry on one node's disk. Returns whether there was anything to
     /// damage. There is always a good copy, because each extent rots on one node only. Map entries rot only on the
     /// first node: it may then lag, and the others must be able to give it everything that it lacks.
@@ -726,7 +748,14 @@ impl World {
             if !is_there || zeros >> block & 1 == 1 {
                 return false;
             }
-            (data, (slot << 16) + (block << 12) + self.random.below(4096))
+            // If a newer entry is deferred, the slot may be another extent's by now.
+            let (start, mut content) = ((slot << 16) + (block << 12), [0; 4096]);
+            data.read_at(&mut content, start).unwrap();
+            if entry[16 + 4 * block as usize..][..4] != quoin_wire::block_checksums(&content)[0].to_le_bytes()
+            {
+                return false;
+            }
+            (data, start + self.random.below(4096))
         };
         let mut byte = [0];
         file.read_at(&mut byte, at).unwrap();
