@@ -464,7 +464,8 @@ fn every_disk_is_tested_or_named_and_earlier_damage_does_not_count() {
 #[test]
 fn a_drill_leaves_an_operators_maintenance_even_if_it_ends_at_the_same_time() {
     let world = World::start(THREE, 0);
-    let mut drill = Drill::new(site(&world, "drill"), Settings { step_time: MINUTE, ..with(&[Kind::Kill]) });
+    let site = site(&world, "drill");
+    let mut drill = Drill::new(site, Settings { step_time: MINUTE, ..with(&[Kind::Kill]) });
     play(&world, vec![Box::pin(drill.run())], |world| {
         world.faults.iter().any(|(.., time)| world.fleet.managers.now().since(time.start) >= 10 * SECOND)
     });
