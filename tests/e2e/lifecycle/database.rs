@@ -118,8 +118,11 @@ fn upgrade(machines: &Machines) {
             until_healthy(machine);
         }
     }
-    let programs =
-        machines.host(1).sh("for pid in $(pgrep -x quoin); do readlink /proc/$pid/exe; done").ok().stdout;
+    let programs = machines
+        .host(1)
+        .sh("for pid in $(pgrep -x quoin); do readlink /proc/$pid/exe || true; done")
+        .ok()
+        .stdout;
     assert!(
         programs.contains("quoin") && !programs.contains("deleted"),
         "the last release still runs: {programs}"
