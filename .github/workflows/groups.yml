@@ -21,10 +21,10 @@ jobs:
           persist-credentials: false
       - id: list
         run: |
-          groups=$(.github/xtask groups)
+          groups=$(.github/in-container cargo xtask groups)
           echo "groups=$groups" >>"$GITHUB_OUTPUT"
 
-  # xtask fails if it cannot run the only group that it was asked for.
+  # xtask fails if it cannot run a group that it was asked for.
   group:
     needs: list
     strategy:
@@ -38,7 +38,7 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - run: .github/xtask test --group "$GROUP"
+      - run: .github/in-container cargo xtask test --group "$GROUP"
         env:
           GROUP: ${{ matrix.group }}
       - if: failure()

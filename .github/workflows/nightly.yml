@@ -18,8 +18,8 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - name: Check that this runner can run every test
-        run: .github/xtask groups
-      - run: .github/xtask soak
+        run: .github/in-container cargo xtask groups
+      - run: .github/in-container cargo xtask soak
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
@@ -33,4 +33,4 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: .github/xtask advisories
+      - run: .github/in-container cargo xtask advisories

@@ -20,7 +20,7 @@ jobs:
       - name: Check that the tag names this version
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: .github/xtask release --image "${IMAGE:?set the repository variable QUOIN_IMAGE}"
+      - run: .github/in-container cargo xtask release --image "${IMAGE:?set the repository variable QUOIN_IMAGE}"
         env:
           IMAGE: ${{ vars.QUOIN_IMAGE }}
       - uses: actions/upload-artifact@v7

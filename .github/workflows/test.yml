@@ -22,8 +22,8 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - name: Check that this runner can run every test
-        run: .github/xtask groups
-      - run: .github/xtask test
+        run: .github/in-container cargo xtask groups
+      - run: .github/in-container .ci/run
       - if: failure()
         uses: actions/upload-artifact@v7
         with:

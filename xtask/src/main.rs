@@ -21,7 +21,7 @@ mod tools;
 mod workspace;
 
 use architecture::Architecture;
-use checks::{Group, Selection, report};
+use checks::{Group, report};
 use clap::{Args, Parser, Subcommand};
 use package::Build;
 use std::num::NonZeroU8;
@@ -38,9 +38,12 @@ enum Task {
         package: Option<String>,
         /// Run only the tests that have this in their name
         name: Option<String>,
-        /// Run the slow groups, too
-        #[arg(long, conflicts_with_all = ["package", "group"])]
+        /// Run the slow groups, too, but skip what has passed on this commit
+        #[arg(long, conflicts_with_all = ["package", "group", "changed"])]
         all: bool,
+        /// Run only the slow groups that cover what has changed since BASE [default: origin/main, or main]
+        #[arg(long, value_name = "BASE", conflicts_with_all = ["package", "group"])]
+        changed: Option<Option<String>>,
         /// Run only these slow groups
         #[arg(long, value_delimiter = ',', conflicts_with = "package")]
         group: Vec<Group>,
@@ -172,8 +175,10 @@ impl PassedOn {
 /// Exit codes: 0 for success, 1 if something failed, 2 for wrong usage.
 fn main() -> ExitCode {
     let has_passed = match Task::parse() {
-        Task::Test { all: true, .. } => checks::run(Selection::all()),
-        Task::Test { package: None, group, .. } => checks::run(Selection::only(group)),
+        Task::Test { all: true, .. } => checks::run_all(),
+        Task::Test { changed: Some(base), .. } => checks::run_changed(base.as_deref()),
+        Task::Test { package: None, group, .. } if group.is_empty() => checks::run_ordinary(),
+        Task::Test { package: None, group, .. } => checks::run_groups(&group),
         Task::Test { package: Some(package), name, .. } => checks::run_for(&package, name.as_deref()),
         Task::Groups => checks::list_groups(),
         Task::Lint => report("lint", lint::run),
@@ -229,6 +234,8 @@ mod tests {
             "mutants --seeds 0",
             "test store --all",
             "test --group nothing",
+            "test --changed --all",
+            "test --changed main store",
             "bench nothing",
             "soak --seed 1",
             "package --arch riscv64",

@@ -1,4 +1,4 @@
-//! The files of a release, which `cargo xtask test --group release` builds first.
+//! The files of a release, which the groups `release-files` and `release-emulated` of `cargo xtask test` build first.
 
 mod images;
 mod large_pages;

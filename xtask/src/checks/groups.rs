@@ -1,24 +1,24 @@
-//! The slow groups, which `cargo xtask test` leaves out unless it is asked for them.
+//! The slow groups, which `cargo xtask test` leaves out unless it is asked for them. Each should take at most 20 minutes,
+//! because `--all` can only resume between them.
 
+use crate::release::trial;
+use crate::released;
+use crate::tools::{self, machines};
 use clap::ValueEnum;
 use std::fmt;
 
-/// The tests that would belong to a group, but stay in the ordinary run, so that it has one of each kind.
-const KEPT: [&str; 4] = [
-    "attach::a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained",
-    "console::screens::markup_stays_text_links_outlast_updates_and_a_login_can_be_ended",
-    "lifecycle::a_reboot_keeps_what_was_written_to_a_mounted_volume",
-    "proxmox::a_controller_manages_disks_snapshots_and_templates",
-];
-
-/// A slow group.
+/// A slow group. `--all` runs them in this order, and the later ones of a release reuse what the earlier ones build.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Group {
+    /// The end-to-end tests that are neither in the ordinary run nor in another group
+    EndToEnd,
     /// The other two thirds of the simulator's fixed seeds, and a year in a cluster's life
     Seeds,
+    /// Every run of the replication protocol within larger bounds
+    Exhaustive,
     /// Deliberate bugs that the simulator must find
     Canaries,
-    /// Released versions in one cluster with this one
+    /// The last release in one cluster with this version
     Upgrades,
     /// More tests of the console in Chromium
     Browser,
@@ -32,120 +32,99 @@ pub(crate) enum Group {
     Proxmox,
     /// Failovers of a share's NFS server, in a guest
     Shares,
-    /// The package and its units, in containers with systemd
+    /// The commands that set up machines and disks, in containers with systemd
+    Install,
+    /// The package's units, alerts and networks, in containers with systemd
     Machines,
-    /// Mounted volumes through reboots, upgrades and power cuts, on Debian 12 and 13 with systemd
-    Lifecycle,
+    /// Mounts that wait for their cluster at boot, on Debian 12 and 13
+    LifecycleBoots,
+    /// Mounted volumes through logouts, restarts and reboots, on Debian 12 and 13
+    LifecycleMounts,
+    /// PostgreSQL through an upgrade, reboots and a power cut, on Debian 12 and 13
+    LifecycleDatabase,
     /// PostgreSQL on clones and restored volumes
     Postgres,
     /// The agent for Pacemaker, and failovers of PostgreSQL between two guests
     Pacemaker,
     /// Storage nodes on ext4 and XFS that are full, or whose device fails
     Filesystems,
-    /// A whole release: its RPM and images, arm64 in emulators, and a build on Debian 13
-    Release,
+    /// The build of a release's program for amd64
+    ReleaseAmd64,
+    /// The same for arm64
+    ReleaseArm64,
+    /// A release's packages and images
+    ReleaseFiles,
+    /// A release for arm64, in emulators
+    ReleaseEmulated,
+    /// A build of the packages on Debian 13
+    #[value(name = "release-debian-13")]
+    ReleaseDebian13,
 }
 
 impl Group {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied()
+    }
+
+    /// How the names of its end-to-end tests begin. A test belongs to the group with the longest such beginning.
+    pub(super) const fn prefixes(self) -> &'static [&'static str] {
+        match self {
+            Self::Seeds | Self::Exhaustive | Self::Canaries => &[],
+            Self::ReleaseAmd64 | Self::ReleaseArm64 | Self::ReleaseDebian13 => &[],
+            Self::EndToEnd => &[""],
+            Self::Upgrades => &["upgrade::"],
+            Self::Browser => {
+                &["console::actions::", "console::screens::", "console::shared::it_serves_https"]
+            }
+            Self::Attach => &["attach::", "guest::", "shutdown::", "backups::drill::the_manuals_check"],
+            Self::Migration => &["migration::"],
+            Self::CsiNode => &["csi_node::"],
+            Self::Proxmox => &["proxmox::"],
+            Self::Shares => &["shares::"],
+            Self::Install => &["machines::install::", "machines::disks::", "machines::released::"],
+            Self::Machines => &["machines::"],
+            Self::LifecycleBoots => &["lifecycle::"],
+            Self::LifecycleMounts => &["lifecycle::mounts::"],
+            Self::LifecycleDatabase => &["lifecycle::database::"],
+            Self::Postgres => &["postgres::"],
+            Self::Pacemaker => &["pacemaker::"],
+            Self::Filesystems => &["filesystems::"],
+            Self::ReleaseFiles => &["release::"],
+            Self::ReleaseEmulated => &["release::large_pages::", "release::mixed::"],
+        }
+    }
+
     /// Whether its guests boot a whole Debian system.
     pub(super) const fn needs_debian_guest(self) -> bool {
         matches!(self, Self::Attach | Self::Migration | Self::Pacemaker | Self::Proxmox | Self::Shares)
     }
 
-    /// A regular expression for how the names of its end-to-end tests begin.
-    const fn tests(self) -> Option<&'static str> {
+    /// Why it cannot run on this machine.
+    pub(super) fn obstacle(self) -> Option<&'static str> {
         match self {
-            Self::Seeds | Self::Canaries => None,
-            Self::Upgrades => Some("upgrade::"),
-            Self::Browser => Some("console::(actions::|screens::|shared::it_serves_https)"),
-            Self::Attach => Some("attach::|guest::|shutdown::|backups::drill::the_manuals_check"),
-            Self::Migration => Some("migration::"),
-            Self::CsiNode => Some("csi_node::"),
-            Self::Proxmox => Some("proxmox::"),
-            Self::Shares => Some("shares::"),
-            Self::Machines => Some("machines::"),
-            Self::Lifecycle => Some("lifecycle::"),
-            Self::Postgres => Some("postgres::"),
-            Self::Pacemaker => Some("pacemaker::"),
-            Self::Filesystems => Some("filesystems::"),
-            Self::Release => Some("release::"),
+            Self::Postgres | Self::Filesystems if !tools::may_mount() => {
+                Some("needs root, /dev/fuse and loop devices")
+            }
+            Self::Install | Self::Machines | Self::Pacemaker => machines::obstacle(),
+            Self::Upgrades | Self::LifecycleDatabase if !released::is_in_history() => {
+                Some("needs git's history (`git fetch --unshallow`)")
+            }
+            Self::LifecycleBoots | Self::LifecycleMounts | Self::LifecycleDatabase => {
+                machines::obstacle_to_emulating().or_else(machines::obstacle)
+            }
+            Self::ReleaseAmd64
+            | Self::ReleaseArm64
+            | Self::ReleaseFiles
+            | Self::ReleaseEmulated
+            | Self::ReleaseDebian13 => trial::obstacle(),
+            _ if self.needs_debian_guest() => machines::obstacle_to_building(),
+            _ => None,
         }
     }
 }
 
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.to_possible_value().expect("no group is hidden");
-        write!(f, "--group {:<11} {}", value.get_name(), value.get_help().expect("each group has a comment"))
-    }
-}
-
-/// What a run consists of.
-#[derive(Clone, Debug)]
-pub(crate) struct Selection {
-    /// Whether it has everything that belongs to no group.
-    pub(super) has_ordinary: bool,
-    pub(super) groups: Vec<Group>,
-}
-
-impl Selection {
-    pub(crate) fn all() -> Self {
-        Self { has_ordinary: true, groups: Group::value_variants().to_vec() }
-    }
-
-    /// These groups by themselves, or the ordinary run if there are none.
-    pub(crate) fn only(groups: Vec<Group>) -> Self {
-        Self { has_ordinary: groups.is_empty(), groups }
-    }
-
-    pub(super) fn has(&self, group: Group) -> bool {
-        self.groups.contains(&group)
-    }
-
-    pub(super) fn left_out(&self) -> Vec<Group> {
-        Group::value_variants().iter().copied().filter(|group| !self.has(*group)).collect()
-    }
-
-    /// Its end-to-end tests as a filter of nextest, if it has any.
-    pub(super) fn end_to_end(&self) -> Option<String> {
-        let tests = match self.has_ordinary {
-            true => format!("not {}", filter(&self.left_out()).unwrap_or_else(|| "none()".to_owned())),
-            false => filter(&self.groups)?,
-        };
-        Some(format!("package(quoin-e2e) and {tests}"))
-    }
-}
-
-fn filter(groups: &[Group]) -> Option<String> {
-    let patterns: Vec<&str> = groups.iter().filter_map(|group| group.tests()).collect();
-    (!patterns.is_empty())
-        .then(|| format!("(test(/^({})/) - test(/^({})$/))", patterns.join("|"), KEPT.join("|")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::workspace;
-
-    /// After a rename, such a test would leave the ordinary run unnoticed.
-    #[test]
-    fn the_kept_tests_exist() {
-        for test in KEPT {
-            let (module, name) = test.rsplit_once("::").unwrap();
-            let path = workspace::root().join("tests/e2e").join(module.replace("::", "/"));
-            let file = if path.is_dir() { path.join("mod.rs") } else { path.with_extension("rs") };
-            assert!(workspace::read(&file).unwrap().contains(&format!("fn {name}()")), "{test}");
-        }
-    }
-
-    #[test]
-    fn the_ordinary_run_leaves_out_exactly_what_the_groups_have() {
-        let groups = Selection::only(Selection::all().groups).end_to_end().unwrap();
-        assert_eq!(
-            Selection::only(Vec::new()).end_to_end().unwrap(),
-            groups.replacen(" and ", " and not ", 1)
-        );
-        assert_eq!(Selection::all().end_to_end().unwrap(), "package(quoin-e2e) and not none()");
-        assert_eq!(Selection::only(vec![Group::Canaries]).end_to_end(), None);
+        f.pad(self.to_possible_value().expect("no group is hidden").get_name())
     }
 }

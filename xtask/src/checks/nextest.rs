@@ -13,10 +13,22 @@ const REASON_COLUMNS_MAX: usize = 600;
 
 /// Runs the tests that `select` chooses by adding its arguments to a command of nextest. Selecting none is a failure.
 pub(super) fn run(select: impl Fn(&mut Command) -> &mut Command) -> Outcome {
-    try_run(select).unwrap_or_else(Outcome::failed)
+    try_run(select, Ignored::Report).unwrap_or_else(Outcome::failed)
 }
 
-fn try_run(select: impl Fn(&mut Command) -> &mut Command) -> Result<Outcome, String> {
+/// The same as [`run`], including those that are marked as ignored.
+pub(super) fn run_ignored(select: impl Fn(&mut Command) -> &mut Command) -> Outcome {
+    try_run(select, Ignored::Run).unwrap_or_else(Outcome::failed)
+}
+
+/// What happens to the selected tests that are marked as ignored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ignored {
+    Report,
+    Run,
+}
+
+fn try_run(select: impl Fn(&mut Command) -> &mut Command, ignored: Ignored) -> Result<Outcome, String> {
     let profile = profile();
     let nextest = |arguments: &[&str]| {
         let mut command = workspace::in_root(NEXTEST.command());
@@ -29,6 +41,7 @@ fn try_run(select: impl Fn(&mut Command) -> &mut Command) -> Result<Outcome, Str
         fs::remove_file(&report).map_err(workspace::at(&report))?;
     }
     let mut tests = nextest(&["run"]);
+    tests.args((ignored == Ignored::Run).then_some("--run-ignored=all"));
     if std::env::var_os("NEXTEST_TEST_THREADS").is_none() {
         // Many tests mostly wait, so it takes two to keep a processor busy.
         let processors = crate::threads::processors();
@@ -44,6 +57,9 @@ fn try_run(select: impl Fn(&mut Command) -> &mut Command) -> Result<Outcome, Str
     }
     if outcome.has_passed() {
         outcome.failures.extend(status.err());
+    }
+    if ignored == Ignored::Run {
+        return Ok(outcome);
     }
     match workspace::output(&mut nextest(&["list", "--run-ignored=only", "--message-format=oneline"])) {
         Ok(ignored) => outcome.not_run.extend(ignored.lines().map(|test| format!("{test} (ignored)"))),

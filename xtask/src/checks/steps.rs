@@ -19,6 +19,10 @@ impl Outcome {
         Outcome { failures: vec![failure], ..Outcome::default() }
     }
 
+    pub(super) fn left_out(what: String) -> Outcome {
+        Outcome { not_run: vec![what], ..Outcome::default() }
+    }
+
     pub(super) fn has_passed(&self) -> bool {
         self.failures.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Checks the workflows for GitHub, and the script through which they call xtask. It does not run them.
+//! Checks the workflows for GitHub, and the scripts through which they call xtask. It does not run them.
 
 use crate::tools::{conda, python};
 use crate::{lint, workspace};
@@ -12,5 +12,5 @@ pub(crate) fn run() -> Result<(), String> {
     lint::list(&dir, &mut files).map_err(workspace::at(&dir))?;
     let mut actionlint = workspace::in_root(conda::ACTIONLINT.command());
     workspace::run(actionlint.arg("-shellcheck").arg(python::shellcheck().get_program()).args(files))?;
-    workspace::run(python::shellcheck().args(["--norc", ".github/xtask"]))
+    workspace::run(python::shellcheck().args(["--norc", ".github/in-container", ".ci/run"]))
 }

@@ -6,6 +6,7 @@
 //! - No file has more than 1,000 lines.
 //! - The simulator's deliberate bugs still fit the sources.
 //! - Relative links in Markdown resolve.
+//! - The table of slow groups in CONTRIBUTING.md has every group, and only paths that exist.
 //! - No crate depends on a higher layer.
 //! - The modules of `quoin` and of `cluster-manager` do not import each other in circles.
 
@@ -14,6 +15,7 @@ mod layers;
 mod links;
 mod scanner;
 
+use crate::checks::coverage;
 use crate::{mutants, workspace};
 use scanner::code_lines;
 use std::fs;
@@ -45,6 +47,7 @@ pub(crate) fn run() -> Result<(), String> {
     violations.extend(layers::check(&root)?);
     violations.extend(circles::check(&root, &files)?);
     violations.extend(mutants::check(&root).err());
+    violations.extend(coverage::check(&root).err());
     println!("{count} files");
     if violations.is_empty() { Ok(()) } else { Err(violations.join("\n")) }
 }

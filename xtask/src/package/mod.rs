@@ -8,10 +8,12 @@ mod debian;
 mod glibc;
 pub(crate) mod licenses;
 mod program;
+mod reuse;
 mod rpm;
 mod tree;
 
 pub(crate) use program::{Build, Program, portable_build};
+pub(crate) use reuse::provide_for_tests;
 pub(crate) use tree::ignore_umask;
 
 use crate::architecture::Architecture;
@@ -65,11 +67,15 @@ impl Contents {
 
 /// Builds the program and its packages.
 pub(crate) fn run(build: Build) -> Result<(), String> {
-    for package in write(build, &workspace::target().join("package"))? {
+    for package in write(build, &dir())? {
         let bytes = fs::metadata(&package).map_or(0, |file| file.len());
         println!("{} ({} MiB)", package.display(), bytes.div_ceil(1 << 20));
     }
     Ok(())
+}
+
+fn dir() -> PathBuf {
+    workspace::target().join("package")
 }
 
 /// Builds the program, and replaces `dir` with the packages that this machine has the tools for. Returns their files.

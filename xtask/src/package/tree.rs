@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// What users may want to read, with the same paths as in the repository, so that links between pages work.
-const DOCUMENTS: [&str; 9] = [
+pub(super) const DOCUMENTS: [&str; 9] = [
     "README.md",
     "ARCHITECTURE.md",
     "CHANGELOG.md",

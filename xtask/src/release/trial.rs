@@ -1,9 +1,9 @@
-//! The builds of the slow group `release`. Its tests are in `tests/e2e/release`, and use what is left in
+//! The builds of the slow groups `release-…`. Their tests are in `tests/e2e/release`, and use what is left in
 //! `target/release-trial`.
 
 use super::Options;
 use crate::architecture::Architecture;
-use crate::package;
+use crate::package::{self, Build, Program};
 use crate::tools::{self, machines};
 use crate::workspace::{self, at};
 use serde_json::Value;
@@ -11,7 +11,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// Why the group cannot run on this machine.
+/// Why the groups cannot run on this machine.
 pub(crate) fn obstacle() -> Option<&'static str> {
     let fits = tools::apt::is_debian_12()
         && Architecture::native() == Ok(Architecture::Amd64)
@@ -26,6 +26,11 @@ fn dir() -> PathBuf {
 /// A script that runs the release's program for arm64.
 pub(crate) fn emulated_program() -> PathBuf {
     dir().join("emulated-quoin")
+}
+
+/// Builds only the program, which is most of the work of [`build`].
+pub(crate) fn build_program(architecture: Architecture) -> Result<(), String> {
+    Program::build(Build::Release(architecture)).map(drop)
 }
 
 /// Builds a release of the tree as it is, and the tests that depend on the size of pages for arm64.
@@ -56,8 +61,11 @@ pub(crate) fn build() -> Result<(), String> {
     Ok(())
 }
 
-/// Runs `cargo xtask package` in a system with a newer C library. [`build`] must have fetched Zig and the crates.
+/// Runs `cargo xtask package` in a system with a newer C library.
 pub(crate) fn package_on_debian_13() -> Result<(), String> {
+    // That system has no network, so Zig and the crates are fetched first.
+    package::portable_build(Architecture::Amd64)?;
+    workspace::run(&mut workspace::cargo(&["fetch", "--locked"]))?;
     let mut command = workspace::in_root(Command::new("unshare"));
     command.args(["--mount", "--net", "sh", "xtask/scripts/package-in.sh"]);
     command.args([machines::provide_for_building()?, tools::rust::sysroot()?, workspace::target()]);

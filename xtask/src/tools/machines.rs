@@ -17,9 +17,9 @@ const GUEST_PACKAGES: &str = "mount,kmod,udev,iproute2,procps,psmisc,e2fsprogs,f
                               lvm2,nfs-common,qemu-utils,pacemaker,pacemaker-cli-utils,corosync,resource-agents,postgresql";
 /// The same for emulated machines.
 const EMULATED_PACKAGES: &str = "systemd-sysv,libpam-systemd,udev,dbus,kmod,mount,passwd,e2fsprogs,ifupdown,procps,openssh-server,linux-image-cloud-amd64";
-/// What the slow group needs on them, too.
+/// What the slow groups need on them, too.
 const LIFECYCLE_PACKAGES: &str = "apt,needrestart,xfsprogs,lvm2,postgresql,curl";
-/// The releases on which that group runs, and their versions of glibc.
+/// The releases on which those groups run, and their versions of glibc.
 const RELEASES: [(&str, u32, (u32, u32)); 2] = [("bookworm", 12, (2, 36)), ("trixie", 13, (2, 41))];
 /// The file in the system that says which packages it was built with.
 const STAMP: &str = "etc/packages";
@@ -106,7 +106,7 @@ pub(crate) fn provide_for_emulating() -> Result<(), String> {
     build("emulated", &apt::source()?.1, EMULATED_PACKAGES, bootable)
 }
 
-/// Provides the systems of the group `lifecycle`.
+/// Provides the systems of the groups `lifecycle-…`.
 pub(crate) fn provide_for_lifecycle() -> Result<(), String> {
     system::provide(system::FOR_EMULATED_MACHINES, "the emulated machines")?;
     let packages = format!("{EMULATED_PACKAGES},{LIFECYCLE_PACKAGES}");

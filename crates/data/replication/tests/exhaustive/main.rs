@@ -2,7 +2,7 @@
 //! takes over, a few writes and reads, and a fault or two.
 //!
 //! Each session keeps its order and is independent of the others. In every state, every possible action is tried, and
-//! known states are not explored again. `--ignored` explores larger bounds, which need an optimized build.
+//! known states are not explored again. `cargo xtask test --group exhaustive` explores larger bounds.
 //! `QUOIN_BOUNDS=<words>` explores only bounds whose name contains the words.
 
 mod actions;
@@ -38,7 +38,7 @@ fn every_run_within_small_bounds() {
 }
 
 #[test]
-#[ignore = "too long for every run; use --release and --ignored"]
+#[ignore = "needs an optimized build: `cargo xtask test --group exhaustive`"]
 fn every_run_within_larger_bounds() {
     run(&bounds::LARGE);
 }
