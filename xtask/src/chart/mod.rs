@@ -96,7 +96,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
         serde_json::from_str(&workspace::output(&mut validate)?).map_err(at(scratch))?;
     let (config, mut accepted) = (backups::write_config(&objects, scratch)?, 0);
     let ca = scratch.join("ca.pem");
-    identity::write_ca(program, &ca);
+    identity::write_ca(program, &ca)?;
     for workload in objects.iter().filter(|object| object["spec"]["template"].is_object()) {
         let named = |reason| format!("{}: {reason}", workload["metadata"]["name"]);
         pods::check(workload).map_err(named)?;
@@ -114,7 +114,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     }
     if has_everything {
         images::check_architectures(&objects)?;
-        manual::check(&objects)?;
+        manual::check(&objects, scratch)?;
     }
     if file.ends_with("values.yaml") {
         pods::check_defaults(&objects)?;

@@ -79,6 +79,7 @@ pub(crate) fn a_node(id: u64) -> v1::Node {
         health: v1::NodeHealth::Online.into(),
         capacity_bytes: 10 << 30,
         used_bytes: 1 << 30,
+        free_bytes: Some(9 << 30),
         replicas: 1,
         ..v1::Node::default()
     }
@@ -114,7 +115,9 @@ pub(crate) fn a_status() -> v1::ClusterStatus {
         movers: Vec::new(),
         volumes: vec![a_volume()],
         healthy: false,
+        cluster_name: "shop".to_owned(),
         problems: vec!["node-3 is unreachable".to_owned()],
+        causes: vec![v1::Cause { text: "node-3 is unreachable".to_owned(), ..v1::Cause::default() }],
         raft_term: 4,
         ..v1::ClusterStatus::default()
     }

@@ -124,7 +124,7 @@ fn plan(cx: &Context<'_>) -> Result<Index, Failure> {
         ))
         .hint("name the machines that will lose power with --machines"));
     }
-    if machines.iter().any(|one| !one.nodes.is_empty() && is_host(&cx.status, one, &settings.host)) {
+    if machines.iter().any(|one| !one.nodes.is_empty() && is_host(one, &settings.host)) {
         eprintln!(
             "warning: this machine has a copy; if it loses power, the record may lag, and then checks less"
         );
@@ -193,7 +193,7 @@ async fn start(cx: &Context<'_>, index: &Index, file: &Path) -> Result<Vec<Write
 }
 
 async fn create(cx: &Context<'_>, part: &Part) -> Result<(), Failure> {
-    let wanted = volumes::wanted(cx, &part.volume, cx.args.size_bytes()).await?;
+    let wanted = volumes::wanted(cx, &part.volume, cx.args.size_bytes())?;
     let Some(node) = &part.node else { return volumes::create(cx.client, wanted).await.map(drop) };
     let labels =
         cx.status.nodes.iter().filter(|known| known.name == *node).flat_map(|known| known.labels.clone());

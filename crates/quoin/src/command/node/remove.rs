@@ -40,7 +40,7 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
             "Remove {}? {volumes} elsewhere, and the node's disk can never rejoin the cluster. [y/N] ",
             node.name
         );
-        confirm(&question, "nothing was removed")?;
+        confirm(&question, "nothing was removed").await?;
     }
     let drained = drain::begin(client, &node.id.to_string()).await?;
     drain::finish(client, drained).await?;
@@ -63,7 +63,7 @@ fn obstacle(volume: &Volume, node: u64) -> Option<String> {
     if volume.remedy() != Remedy::Unspecified {
         return quoin_cluster_manager::advice(volume);
     }
-    // Its gateway still reaches the node, or the managers are older and give no advice.
+    // The managers give no advice while its gateway still reaches the node.
     let advice = || {
         let name = &volume.name;
         format!(
