@@ -49,7 +49,7 @@ const ORDINARY: &[&str] = &[
     "drill::a_power_cut_names_the_disk_that_has_lost_flushed_writes",
     "why_slow::a_limit_and_a_slow_disk_are_named",
     "console::screens::markup_stays_text_links_outlast_updates_and_a_login_can_be_ended",
-    "released::v0_4::every_fact_about_a_killed_cluster_holds",
+    "released::v0_5::every_fact_about_a_killed_cluster_holds",
     // Platforms.
     "csi_controller::volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behind",
     "backups::kubernetes::the_claims_of_a_namespace_come_back_in_a_new_cluster_and_behave_like_provisioned_ones",
