@@ -590,10 +590,6 @@ impl World {
     /// Ends all faults for good, except that lost nodes stay away until [`World::start_lost_nodes`].
     pub(crate) fn heal(&mut self) {
         self.healed = true;
-        if self.setup.has_old_gateway {
-            // It is upgraded now, and must learn what it has ignored.
-            self.repeat_view(Process::Gateway(self.setup.gateways - 1));
-        }
         self.end_plan();
         self.unblock_all();
         self.network.no_longer_slow();

@@ -5,7 +5,7 @@ use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
 use crate::trace::Trace;
-use crate::world::World;
+use crate::world::{HEARTBEAT, World};
 use quoin_cluster::{Reason, Replica, ReplicaState, Segment, Volume};
 use quoin_gateway::core::VolumeReport;
 use quoin_history::History;
@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 
 /// How long a cluster without faults may take to create its volumes, and then to answer a request.
 const SETUP_MAX: Nanos = 20 * SECOND;
+/// A leader is new for six heartbeats.
+const NEW_LEADER_MAX: Nanos = 7 * HEARTBEAT.as_nanos() as Nanos;
 /// Faults end after this time, even if clients have made fewer requests than planned.
 const FAULTS_MAX: Nanos = 60 * SECOND;
 /// The longest pause between two rounds of faults.
@@ -176,16 +178,16 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
 /// Creates the volumes, and waits until each has answered a request. The late ones are only scheduled.
 fn start_volumes(world: &mut World) -> Result<(), String> {
     until(world, SETUP_MAX, "the storage nodes do not register", |world| world.nodes_have_registered())?;
-    // In the other runs, the disks get their new format while clients write and faults come.
-    if !world.setup.has_old_gateway && world.fault_random.permille(600) {
-        until(world, SETUP_MAX, "the disks do not get the new format", |world| world.disks_are_upgraded())?;
+    // In the other runs, the first faults meet a new leader, which puts off some of its duties.
+    if world.fault_random.permille(600) || world.setup.episode.is_some() {
+        step(world, NEW_LEADER_MAX)?;
     }
     let (late, early): (Vec<_>, Vec<_>) =
         world.setup.volumes.iter().cloned().partition(|volume| volume.is_late);
     early.into_iter().for_each(|volume| world.create_volume(volume, 0));
     until(world, SETUP_MAX, "a volume is not created", |world| world.awaited_volumes.is_empty())?;
     until(world, SETUP_MAX, "nobody can use a volume", |world| {
-        world.volumes.iter().all(|(id, volume)| volume.has_answered || world.is_refused_by_old_gateway(*id))
+        world.volumes.values().all(|volume| volume.has_answered)
     })?;
     for volume in late {
         let wait = world.fault_random.below(100 * world.setup.request_gap);

@@ -166,8 +166,6 @@ pub(crate) struct Setup {
     /// Whether storage nodes and movers ask for grants.
     pub(crate) is_secure: bool,
     pub(crate) backups: BackupSetup,
-    /// Whether the last gateway does not know sources and comparisons, until the faults end. Disks keep their format so long.
-    pub(crate) has_old_gateway: bool,
     /// Whether a machine is taken away after the faults, as soon as the cluster says that it can do without.
     pub(crate) tests_promises: bool,
     /// What happens before the random faults begin.
@@ -318,7 +316,6 @@ impl Setup {
             has_keys: false,
             is_secure: Random::split(seed, 39).permille(500),
             backups: BackupSetup::default(),
-            has_old_gateway: false,
             episode: scenario.file.episode,
             tests_promises: seed % 4 == 1,
             rot: scenario
@@ -370,7 +367,6 @@ impl Setup {
         if setup.rot.is_some() {
             // Some features above do without the scrub, but nothing else finds damage that nobody reads.
             setup.scrub_bytes_per_second.get_or_insert(8 << 20);
-            setup.has_old_gateway |= !setup.shared && more.one_in(5);
             if more.one_in(2) {
                 let volume = &mut setup.volumes[0];
                 (volume.segments, volume.segment_bytes) = (1, (MAPPED_EXTENTS + 4) * EXTENT_BYTES);
@@ -417,7 +413,6 @@ impl Setup {
         Self {
             nodes: volume.replicas + usize::from(episode == Episode::LostBlock),
             local_gateways: false,
-            has_old_gateway: false,
             resync_bytes_per_second: Some(1 << 20),
             scrub_bytes_per_second: Some(8 << 20),
             operations: self.operations / 2,
@@ -493,7 +488,6 @@ impl Setup {
             filesystem_bytes,
             // Two laps over all clones and snapshots must fit into a run.
             scrub_bytes_per_second: self.scrub_bytes_per_second.map(|rate| rate.max(1 << 20)),
-            has_old_gateway: self.gateways > 1 && random.permille(200),
             capacity_bytes: 256 << 20,
             hot_blocks: 2 * self.hot_blocks,
             request_gap: random.pick(&[10, 20]) * MILLISECOND,

@@ -348,7 +348,7 @@ impl Observer {
     }
 
     /// The managers' state of a volume may have changed.
-    pub(crate) fn volume_is(&mut self, volume: &Volume, keep_outdated: bool, now: Nanos) {
+    pub(crate) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
         if volume.stage() == VolumeStage::Deleting {
             return self.copies.forget(volume.id);
         }
@@ -356,7 +356,7 @@ impl Observer {
         self.note(self.harm.volume_is(volume));
         let result = self.keys.volume_is(volume);
         self.note(result);
-        let result = self.copies.volume_is(volume, keep_outdated);
+        let result = self.copies.volume_is(volume);
         self.note(result);
         self.of(volume.id).volume_is(volume, now);
         let result = self.survivors.volume_is(volume, now);

@@ -60,15 +60,15 @@ impl Copies {
         self.last.remove(&volume);
     }
 
-    /// The managers' state of a volume may have changed. Before format 6 they did not `keep_outdated` copies.
-    pub(super) fn volume_is(&mut self, volume: &Volume, keep_outdated: bool) -> Result<(), String> {
+    /// The managers' state of a volume may have changed.
+    pub(super) fn volume_is(&mut self, volume: &Volume) -> Result<(), String> {
         if self.last.get(&volume.id).is_some_and(|last| last.revision == volume.revision) {
             return Ok(());
         }
         // No gateway knows the segments that are still being created, so their copies hold nothing.
         let voters = volume.usable_segments().iter().flat_map(Segment::voters);
         self.have_voted.extend(voters.map(|voter| voter.id));
-        let Some(last) = self.last.insert(volume.id, volume.clone()).filter(|_| keep_outdated) else {
+        let Some(last) = self.last.insert(volume.id, volume.clone()) else {
             return Ok(());
         };
         let wanted = volume.settings.replicas.min(last.settings.replicas) as usize;

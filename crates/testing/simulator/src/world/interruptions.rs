@@ -1,48 +1,24 @@
-//! Crashes in the middle of work that is over too soon for chance to hit it often: the change of a disk's format (E8),
-//! folds (E7), and what the managers have decided before all disks know of it (C6). They happen only in runs that have such
-//! faults anyway.
+//! Crashes in the middle of work that is over too soon for chance to hit it often: folds (E7), and what the managers
+//! have decided before all disks know of it (C6). They happen only in runs that have such faults anyway.
 
 use super::{Event, Process, World};
 use crate::faults::Kind;
 use crate::queue::MILLISECOND;
 use quoin_cluster::Volume;
-use quoin_store::DiskFormat;
 use quoin_types::VolumeId;
 use std::collections::BTreeMap;
 
-/// How often, in a thousand, a change of the format is interrupted, and a tick that folds.
-const UPGRADES_PERMILLE: u64 = 300;
+/// How often, in a thousand, a tick that folds is interrupted.
 const FOLDS_PERMILLE: u64 = 100;
 /// The same for the appointment of a steward, and a new volume.
 const STEWARDS_PERMILLE: u64 = 40;
 const VOLUMES_PERMILLE: u64 = 300;
 
 impl World {
-    /// Whether all disks have the newest format, except those of nodes that join later.
-    pub(crate) fn disks_are_upgraded(&self) -> bool {
-        let mut nodes =
-            self.nodes.iter().filter(|process| !process.is_kept_down).map(|process| process.node.as_ref());
-        nodes.all(|node| node.is_some_and(|node| node.engine().disk_format() == DiskFormat::V5))
-    }
-
-    /// The managers have told a node to raise its disk's format.
-    pub(super) fn raise_disk_format(&mut self, index: usize, format: DiskFormat) {
-        self.node_event(index, |node, _| {
-            node.on_disk_format(format);
-            Ok(())
-        });
-        let is_raising =
-            self.nodes[index].node.as_ref().is_some_and(|node| node.engine().is_raising_format());
-        if is_raising && self.interrupts(UPGRADES_PERMILLE) {
-            quoin_types::mark!("upgrade.interrupted");
-            self.interrupt_node(index);
-        }
-    }
-
     /// A node is about to tick. If it folds, it may crash at any stage of the records' way to the disk.
     pub(super) fn aim_at_fold(&mut self, index: usize) {
         let folds = self.nodes[index].node.as_ref().is_some_and(|node| node.engine().has_folding());
-        if folds && self.interrupts(FOLDS_PERMILLE) {
+        if folds && !self.healed && !self.crashes().is_empty() && self.fault_random.permille(FOLDS_PERMILLE) {
             let mean = self.fault_random.pick(&[1, 20, 200]) * MILLISECOND;
             let event = Event::Interruption { node: index, incarnation: self.nodes[index].incarnation };
             self.queue.push(self.now + self.fault_random.wait(mean), event);
@@ -80,10 +56,6 @@ impl World {
         if !self.healed && !self.is_between_rounds {
             self.lose_all_managers(20 * MILLISECOND);
         }
-    }
-
-    fn interrupts(&mut self, permille: u64) -> bool {
-        !self.healed && !self.crashes().is_empty() && self.fault_random.permille(permille)
     }
 
     fn crashes(&self) -> Vec<Kind> {

@@ -23,7 +23,7 @@ pub(crate) const MEMBERS: usize = 3;
 /// A leader that is silent for 10 to 20 of these is replaced.
 const TICK: Duration = Duration::from_millis(20);
 /// How often storage nodes and gateways report.
-pub(super) const HEARTBEAT: Duration = Duration::from_millis(200);
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
 /// How long a manager may take for a request.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// How long a caller waits before it asks another manager.
@@ -87,9 +87,7 @@ pub(crate) struct Managers {
     /// The volumes in the latest state that any manager has had, and its revision.
     volumes: BTreeMap<VolumeId, Volume>,
     revision: u64,
-    /// Whether that state keeps outdated copies.
-    keep_outdated: bool,
-    /// Whether it has a policy.
+    /// Whether that state has a policy.
     pub(super) has_policy: bool,
     /// Its cluster, and its jobs for movers.
     pub(crate) cluster: Option<ClusterId>,
@@ -120,7 +118,6 @@ impl Managers {
             apart_until: 0,
             volumes: BTreeMap::new(),
             revision: 0,
-            keep_outdated: false,
             has_policy: false,
             cluster: None,
             backups: Backups::default(),
@@ -186,19 +183,12 @@ impl Managers {
         self.members.iter().position(leads).unwrap_or_default()
     }
 
-    /// Whether the leader calls some storage node faulty.
-    pub(super) fn has_faulty_node(&self, now: Nanos) -> bool {
-        let ManagerProcess { member, clock, .. } = &self.members[self.leader()];
-        member.as_ref().is_some_and(|member| member.view(clock.at(now), |view| view.faulty_count() > 0))
-    }
-
     /// Takes over a manager's state if it is the latest, and then returns the changed volumes as they were before.
     fn update_from(&mut self, index: usize) -> Option<BTreeMap<VolumeId, Volume>> {
         let state = self.members[index].member.as_ref().map(Member::state);
         let state = state.filter(|state| state.revision() > self.revision)?;
         state.check_invariants();
         self.revision = state.revision();
-        self.keep_outdated = state.supports(quoin_cluster::Feature::OutdatedCopies);
         self.has_policy = !state.policies().is_empty();
         self.cluster = state.cluster_id();
         if self.backups != *state.backups() {
@@ -312,7 +302,7 @@ impl World {
             self.aim_at_decision(&before);
             self.fail_if(turns_are_orderly::fences_spare_others(self, &before));
             for volume in self.managers.volumes() {
-                self.observer.volume_is(volume, self.managers.keep_outdated, self.now);
+                self.observer.volume_is(volume, self.now);
             }
             self.use_ready_volumes();
             if self.setup.has_sources {
@@ -390,7 +380,7 @@ impl World {
 
     /// Sends a request to the managers.
     pub(super) fn call_manager(&mut self, caller: Process, mut request: Request) {
-        self.before_call(caller, &mut request);
+        self.before_call(&mut request);
         self.managers.next_call += 1;
         let number = self.managers.next_call;
         let call = Call {
@@ -484,7 +474,6 @@ impl World {
             return;
         }
         self.add_grants(&mut delivery);
-        self.before_delivery(who, &mut delivery);
         match (who, delivery) {
             (Process::Node(index), Delivery::Answer(request, answer)) => {
                 self.node_is_answered(index, &request, answer);
@@ -513,14 +502,6 @@ impl World {
         self.managers.watchers.insert(who, Watcher { member, ..Watcher::default() });
         let incarnation = self.incarnation_of(who);
         self.queue.push(self.now, Event::Watch { who, incarnation });
-    }
-
-    /// Sends a process its view again, although nothing has changed.
-    pub(crate) fn repeat_view(&mut self, who: Process) {
-        if let Some(watcher) = self.managers.watchers.get_mut(&who) {
-            watcher.seen = None;
-        }
-        self.wake_watchers();
     }
 
     /// Lets all idle watchers look for news soon.

@@ -48,6 +48,7 @@ pub(crate) use client::{Client, Workload, offset_of, registers};
 pub(crate) use defects::Defect;
 pub(crate) use episodes::Episode;
 pub(crate) use keys::{KEY_NAMES, unwrap_key};
+pub(crate) use manager::HEARTBEAT;
 pub(crate) use network::{ConnId, Machine, Process};
 pub(crate) use node::{NodeProcess, options};
 pub(crate) use rot::Spread;

@@ -273,11 +273,6 @@ impl World {
                 {
                     self.call_manager(Process::Node(index), Request::RegisterNode(registration));
                 }
-                if let Some(format) =
-                    self.nodes[index].volatile.agent.as_ref().and_then(Agent::ordered_format)
-                {
-                    self.raise_disk_format(index, format);
-                }
             }
             Request::ReportReplicas(_) => {
                 let Some(Reply::ReportReplicas(reply)) = reply(answer) else { return };

@@ -1,7 +1,5 @@
-//! The operator clones, flattens, rolls back and deletes volumes while the faults go on. In some runs, one gateway is too
-//! old to know sources (rule F6) or encryption (rule K2) until they end.
+//! The operator clones, flattens, rolls back and deletes volumes while the faults go on.
 
-use super::manager::Delivery;
 use super::{CHECK_AGAIN, KEY_NAMES, Process, World};
 use crate::checker::sources_are_inherited;
 use crate::faults::{Fault, Kind};
@@ -9,7 +7,7 @@ use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::{CLONE_CLIENTS_MAX, VolumeSetup};
 use quoin_api::v1;
 use quoin_cluster::{Retained, SnapshotState, State, Volume, VolumeStage};
-use quoin_cluster_manager::member::{Answer, Reply, Request};
+use quoin_cluster_manager::member::Request;
 use quoin_types::{EXTENT_BYTES, Epoch, ReplicaId, SnapshotId, VolumeId, mark};
 use std::collections::BTreeSet;
 
@@ -281,32 +279,15 @@ impl World {
         !self.managers.is_called_by(Process::Operator) && self.managers.volumes().all(is_settled)
     }
 
-    fn is_old(&self, process: Process) -> bool {
-        self.setup.has_old_gateway && !self.healed && process == Process::Gateway(self.setup.gateways - 1)
-    }
-
-    /// Whether a volume is encrypted, and all its clients try the gateway that is too old for that.
-    pub(crate) fn is_refused_by_old_gateway(&self, volume: VolumeId) -> bool {
-        self.volumes[&volume].setup.key.is_some()
-            && self.clients_of(volume).all(|index| self.is_old(Process::Gateway(self.clients[index].target)))
-    }
-
     /// A process is about to call the managers.
-    pub(super) fn before_call(&mut self, caller: Process, request: &mut Request) {
+    pub(super) fn before_call(&mut self, request: &mut Request) {
         match request {
-            Request::Attach(attach) if self.is_old(caller) => {
-                (attach.knows_sources, attach.knows_encryption) = (false, false);
-            }
-            Request::Locate(locate) => locate.knows_encryption &= !self.is_old(caller),
             // The scrub's own interval is so short that some comparison would always be running.
             Request::NodeHeartbeat(heartbeat) => {
                 let is_wanted = self.setup.compares_regularly() && !self.healed;
                 heartbeat.scrub_interval_ms = is_wanted.then_some(COMPARE_EVERY_MS);
             }
             Request::GatewayHeartbeat(heartbeat) => {
-                heartbeat.knows_sources &= !self.is_old(caller);
-                heartbeat.knows_encryption &= !self.is_old(caller);
-                heartbeat.knows_comparisons &= !self.is_old(caller);
                 let is_flat = |fill: &v1::FillReport| {
                     fill.durable && fill.source.is_some_and(|source| source.mark == 0)
                 };
@@ -317,25 +298,6 @@ impl World {
                 }
             }
             _ => {}
-        }
-    }
-
-    /// An old gateway ignores the fields that it does not know.
-    pub(super) fn before_delivery(&self, to: Process, delivery: &mut Delivery) {
-        let volumes: Vec<&mut v1::Volume> = match delivery {
-            _ if !self.is_old(to) => return,
-            Delivery::GatewayView(view) => view.volumes.iter_mut().collect(),
-            Delivery::Answer(_, Some(answer)) => match &mut **answer {
-                Answer::Reply(Reply::Attach(reply)) => reply.volume.iter_mut().collect(),
-                Answer::Reply(Reply::Locate(location)) => return location.wrapped_key.clear(),
-                _ => return,
-            },
-            _ => return,
-        };
-        for volume in volumes {
-            (volume.source, volume.retained) = (None, false);
-            (volume.comparison, volume.reached) = Default::default();
-            (volume.wrapped_key, volume.rekeying) = (Vec::new(), None);
         }
     }
 }

@@ -8,20 +8,12 @@ use crate::setup::VolumeSetup;
 use crate::world::World;
 use quoin_api::v1;
 use quoin_cluster_manager::member::Request;
-use quoin_types::mark;
 
 impl World {
     pub(super) fn do_without_a_machine(&mut self, subject: &Subject) -> Result<(), String> {
         let copies = subject.nodes.len();
         if copies == 2 {
             self.swap_servers_while_idle(subject)?;
-        }
-        // With crashes in its upgrade, a node may have had enough to get no new copies. That would be a second fault.
-        if self.managers.has_faulty_node(self.now) {
-            mark!("episodes.node_is_faulty_before_an_absence");
-            until(self, HEALING_MAX, "a node stays faulty", |world| {
-                !world.managers.has_faulty_node(world.now)
-            })?;
         }
         self.stop_node(subject.nodes[0]);
         // In the other runs, the managers have not noticed yet.

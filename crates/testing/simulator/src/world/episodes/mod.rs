@@ -14,9 +14,9 @@ use super::{Process, World};
 use crate::queue::{MILLISECOND, Nanos};
 use crate::run::{HEALING_MAX, at_rest, is_in_order, until};
 use quoin_api::v1;
-use quoin_cluster::{SnapshotState, Volume};
+use quoin_cluster::SnapshotState;
 use quoin_cluster_manager::member::Request;
-use quoin_types::{EXTENT_BYTES, SnapshotId, VolumeId, mark};
+use quoin_types::{EXTENT_BYTES, SnapshotId, VolumeId};
 use serde::Deserialize;
 
 /// An episode. Each has a file of its name, and draws its details from the seed.
@@ -42,23 +42,12 @@ struct Subject {
 
 impl World {
     pub(crate) fn play_episode(&mut self, episode: Episode) -> Result<(), String> {
-        // C9: a node that has just crashed in its upgrade may have got no copy yet.
-        until(self, HEALING_MAX, "the volume does not get all its copies", |world| {
-            let lacks_one =
-                |volume: &Volume| world.voter_nodes(volume, 0).len() < world.setup.volumes[0].replicas;
-            let is_waiting = world.managers.volumes().next().is_some_and(lacks_one);
-            if is_waiting {
-                mark!("episodes.volume_lacks_a_copy");
-            }
-            !is_waiting
-        })?;
         let volume = self.managers.volumes().next().ok_or("an episode needs a volume")?;
         let mut subject =
             Subject { id: volume.id, size_bytes: volume.size_bytes, nodes: self.voter_nodes(volume, 0) };
         let by = self.fault_random.index(subject.nodes.len());
         subject.nodes.rotate_left(by);
         self.workload.active = false;
-        until(self, HEALING_MAX, "the disks do not get the new format", |world| world.disks_are_upgraded())?;
         self.write_all(&subject)?;
         self.await_all_copies()?;
         match episode {
