@@ -211,7 +211,7 @@ impl World {
             name: process.name.0.clone(),
             machine: format!("machine-{}", process.machine),
             zone: String::new(),
-            version: String::new(),
+            version: super::VERSION.into(),
             gone: process.gone.clone(),
             nbd_address: "-".into(),
             iscsi_addresses: self.setup.iscsi.then(|| login::portal(index).to_string()).into_iter().collect(),

@@ -236,7 +236,7 @@ impl World {
             naming: Default::default(),
             cluster_name: None,
             wall_clock: super::policy::wall_clock,
-            version: String::new(),
+            version: super::VERSION.into(),
         };
         let now = process.clock.at(self.now);
         match Member::open(config, &process.directory, now) {

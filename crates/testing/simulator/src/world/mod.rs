@@ -76,6 +76,9 @@ use std::collections::BTreeMap;
 use visitor::Visitor;
 use volumes::UsedVolume;
 
+/// The managers refuse a role that names no version.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 /// Something that happens at a moment of virtual time.
 #[derive(Debug)]
 pub(crate) enum Event {

@@ -234,6 +234,7 @@ impl World {
             instance: process.instance.as_bytes().to_vec(),
             data_address: index.to_string(),
             admin_address: "-".into(),
+            version: super::VERSION.into(),
             machine: if self.setup.tests_promises {
                 format!("machine-{}", process.machine)
             } else {

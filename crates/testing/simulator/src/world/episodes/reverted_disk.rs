@@ -87,6 +87,7 @@ impl World {
             instance: self.id_random.bytes_16().to_vec(),
             data_address: "clone".into(),
             admin_address: "-".into(),
+            version: crate::world::VERSION.into(),
             capacity_bytes: process.capacity_bytes,
             ..Default::default()
         };

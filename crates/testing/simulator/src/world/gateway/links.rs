@@ -6,7 +6,7 @@ use crate::world::frames::{Inbox, frame};
 use crate::world::network::{CALLER, ConnId};
 use crate::world::{Process, World};
 use bytes::Bytes;
-use quoin_gateway::core::{CONNECT_MAX, NodeKind};
+use quoin_gateway::core::CONNECT_MAX;
 use quoin_gateway::shards::Shard;
 use quoin_replication::timing::RECONNECT;
 use quoin_types::{Backoff, NodeId};
@@ -129,13 +129,8 @@ impl World {
                     let peer = link.peer;
                     let local =
                         peer.is_some_and(|peer| self.machine_of(peer) == self.gateways[index].machine);
-                    let kind = NodeKind {
-                        local,
-                        knows_write_zeros: reply.knows_write_zeros,
-                        knows_readers: reply.knows_readers,
-                    };
                     self.gateway_event(index, |running, now| {
-                        running.shards[shard.0].core.on_session_up(node, kind, now);
+                        running.shards[shard.0].core.on_session_up(node, local, now);
                     });
                 }
                 Some(_) => return self.disconnect_node(index, conn),

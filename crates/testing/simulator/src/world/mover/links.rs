@@ -7,7 +7,6 @@ use crate::world::network::{CALLER, ConnId};
 use crate::world::{Process, World};
 use bytes::Bytes;
 use quoin_gateway::core::CONNECT_MAX;
-use quoin_replication::reader::Session;
 use quoin_replication::timing::RECONNECT;
 use quoin_types::{Backoff, Moment, NodeId};
 use quoin_wire::{Hello, Message, Speaker};
@@ -129,8 +128,7 @@ impl World {
                     Message::HelloReply(reply) if reply.node == node => {
                         link.is_up = true;
                         link.retry.reset();
-                        let session = Session { local: false, knows_readers: reply.knows_readers };
-                        reading.reader.on_session_up(node, session, now);
+                        reading.reader.on_session_up(node, false, now);
                     }
                     _ => return world.end_link(index, reading, node, now),
                 }
