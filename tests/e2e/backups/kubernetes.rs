@@ -37,7 +37,7 @@ pub(super) fn provision(plugin: &Controller, request: CreateVolumeRequest) -> Re
     call(plugin.client().create_volume(request)).map(|answer| answer.volume.unwrap())
 }
 
-pub(super) fn publish(dev: &Dev, plugin: &Controller, id: &str, name: &str) -> Nbd {
+pub(crate) fn publish(dev: &Dev, plugin: &Controller, id: &str, name: &str) -> Nbd {
     plugin.publish(id, "gateway-1", &block()).unwrap();
     open(dev, name)
 }
@@ -62,7 +62,7 @@ fn until_ready(plugin: &Controller, id: &str, name: &str) -> Snapshot {
 
 pub(super) fn until_idle(dev: &Dev) {
     until("all jobs to end", PATIENCE, || {
-        let jobs = run(dev, "backup jobs");
+        let jobs = dev.try_json(&["backup", "jobs"])?;
         if jobs["jobs"] == json!([]) { Ok(()) } else { Err(jobs.to_string()) }
     });
 }
