@@ -57,9 +57,24 @@ const ORDINARY: &[&str] = &[
     "api::the_example_client_passes_over_an_absent_manager_and_explains_a_refusal",
 ];
 
+/// How the names of the tests begin that follow the manual without a guest. They also run with the last release's.
+const MANUAL: &[&str] = &[
+    "manual::",
+    "reference::",
+    "api::",
+    "backups::drill::the_tutorial",
+    "encryption::the_examples_of_the_manual",
+    "packages::a_cluster_runs_from_the_tarball",
+];
+
 /// The tests of the ordinary run, as a filter of nextest.
 pub(super) fn of_ordinary_run() -> String {
     format!("package(quoin-e2e) and {}", ordinary())
+}
+
+/// The same for those that follow the manual.
+pub(super) fn of_manual() -> String {
+    format!("package(quoin-e2e) and {}", beginning_with(MANUAL))
 }
 
 /// The same for a group, if it has any.
@@ -110,7 +125,8 @@ mod tests {
     /// After a rename, a test would move to another run unnoticed.
     #[test]
     fn the_named_tests_and_modules_exist() {
-        let prefixes = prefixes().map(|(_, prefix)| prefix.to_owned()).filter(|prefix| !prefix.is_empty());
+        let prefixes = prefixes().map(|(_, prefix)| prefix).chain(MANUAL.iter().copied());
+        let prefixes = prefixes.map(str::to_owned).filter(|prefix| !prefix.is_empty());
         for name in ORDINARY.iter().map(|test| format!("{test}()")).chain(prefixes) {
             let (module, function) = name.rsplit_once("::").unwrap();
             let path = workspace::root().join(DIRECTORY).join(module.replace("::", "/"));

@@ -10,7 +10,7 @@ use std::fmt;
 /// A slow group. `--all` runs them in this order, and the later ones of a release reuse what the earlier ones build.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Group {
-    /// The end-to-end tests that are neither in the ordinary run nor in another group
+    /// The end-to-end tests that are neither in the ordinary run nor in another group, and the last release's manual
     EndToEnd,
     /// The other two thirds of the simulator's fixed seeds, and a year in a cluster's life
     Seeds,

@@ -114,6 +114,8 @@ fn provide(group: Group) -> Outcome {
 /// What a group has apart from its end-to-end tests.
 fn own_steps(group: Group) -> Outcome {
     match group {
+        Group::EndToEnd => check("packages", package::provide_for_tests)
+            .and_then(|| step("the last release's manual", released_manual)),
         Group::Seeds => check("the simulator's other seeds", sim::check_other_seeds)
             .and(step("a year in a cluster's life", year)),
         Group::Exhaustive => {
@@ -127,6 +129,10 @@ fn own_steps(group: Group) -> Outcome {
         Group::ReleaseDebian13 => check("packages on Debian 13", trial::package_on_debian_13),
         _ => Outcome::default(),
     }
+}
+
+fn released_manual() -> Outcome {
+    nextest::run(|command| select(command, &end_to_end::of_manual()).env("E2E_RELEASED_MANUAL", "1"))
 }
 
 fn year() -> Outcome {
