@@ -125,11 +125,18 @@ fn answers_count_as_people_type_and_paste_them() {
 fn an_answer_counts_even_if_the_connection_has_ended_meanwhile() {
     let mut roles = Roles::start();
     let mut reducing = Terminal::reducing(&roles, "db");
+    roles.start_gateway("gateway-1");
+    create(&roles, "rolled");
+    command(&roles, "snapshot create rolled monday").ok();
+    let mut rolling = Terminal::start(&roles, "rolled", "quoin volume rollback rolled monday");
+    rolling.until_shown(ASKED);
     roles.kill("manager-1");
     roles.start_again("cluster-manager", "manager-1");
     command(&roles, "status --wait=1m").ok();
     reducing.press("y\r");
     assert!(reducing.ends_with(0).contains("will have 2 copies"));
+    rolling.press("y\r");
+    assert!(rolling.ends_with(0).contains("rolled back"));
 }
 
 #[test]

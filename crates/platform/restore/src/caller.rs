@@ -55,7 +55,7 @@ pub trait Caller {
     ///
     /// # Errors
     /// The answer is no.
-    fn confirm(&self, consequences: &str, question: &str) -> Result<(), Self::Error>;
+    fn confirm(&self, consequences: &str, question: &str) -> impl Future<Output = Result<(), Self::Error>>;
 }
 
 /// Agrees to everything. Each of its errors but those of an unreadable repository means that a backup lacks objects.
@@ -72,7 +72,7 @@ impl Caller for Agreeing {
 
     fn warn(&self, _: &str) {}
 
-    fn confirm(&self, _: &str, _: &str) -> Result<(), Question> {
+    async fn confirm(&self, _: &str, _: &str) -> Result<(), Question> {
         Ok(())
     }
 }

@@ -67,7 +67,7 @@ pub async fn carry_out<C: Caller>(
     }
     let consequences: String = plans.iter().filter(|plan| plan.existing.is_some()).map(consequence).collect();
     if !consequences.is_empty() {
-        caller.confirm(&consequences, "Continue?")?;
+        caller.confirm(&consequences, "Continue?").await?;
     }
     if plans.len() > 1 {
         rehearse_groups(caller, &mut listed, &mut plans, trial).await;

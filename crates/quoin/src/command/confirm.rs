@@ -10,12 +10,10 @@ const LINE_BYTES_MAX: usize = 1024;
 /// Asks for confirmation on the terminal. `otherwise` says what has happened if the answer is no.
 pub(super) async fn confirm(question: &str, otherwise: &'static str) -> Result<(), Failure> {
     let question = question.to_owned();
+    let ask =
+        move || io::stderr().write_all(question.as_bytes()).and_then(|()| read_answer(io::stdin().lock()));
     // The runtime must keep answering the managers' pings, or they close the connection.
-    tokio::task::spawn_blocking(move || ask(&question, otherwise)).await.expect("asking does not panic")
-}
-
-fn ask(question: &str, otherwise: &str) -> Result<(), Failure> {
-    let answer = io::stderr().write_all(question.as_bytes()).and_then(|()| read_answer(io::stdin().lock()));
+    let answer = tokio::task::spawn_blocking(ask).await.expect("asking does not panic");
     match is_yes(&answer.map_err(|error| Failure::io("ask for confirmation", &error))?) {
         true => Ok(()),
         false => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes skips the question")),
@@ -23,12 +21,12 @@ fn ask(question: &str, otherwise: &str) -> Result<(), Failure> {
 }
 
 /// Shows what is about to happen, and asks. Without a terminal the answer is no, so scripts have to say `--yes`.
-pub(super) fn insist(consequences: &str, question: &str) -> Result<(), Failure> {
+pub(super) async fn insist(consequences: &str, question: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         let message = format!("not confirmed, nothing was changed\n{consequences}");
         return Err(Failure::failed(message).hint("--yes confirms it"));
     }
-    ask(&format!("{consequences}{question} [y/N] "), "nothing was changed")
+    confirm(&format!("{consequences}{question} [y/N] "), "nothing was changed").await
 }
 
 /// Whether standard input is a terminal that this process may read. In the background, that would stop it.

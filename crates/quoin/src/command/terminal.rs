@@ -24,7 +24,7 @@ impl Caller for Terminal {
         eprintln!("warning: {text}");
     }
 
-    fn confirm(&self, consequences: &str, question: &str) -> Result<(), Failure> {
-        if self.yes { Ok(()) } else { insist(consequences, question) }
+    async fn confirm(&self, consequences: &str, question: &str) -> Result<(), Failure> {
+        if self.yes { Ok(()) } else { insist(consequences, question).await }
     }
 }

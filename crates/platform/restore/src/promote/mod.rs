@@ -95,7 +95,7 @@ pub async fn carry_out<'a, C: Caller>(
         left.retain(|status| !members.contains(status));
     }
     if !wish.offline || units.iter().flatten().any(|one| one.setback_ms() > SETBACK_MS_MAX) {
-        confirm(caller, units.iter().flatten())?;
+        confirm(caller, units.iter().flatten()).await?;
     }
     for unit in units {
         let names = names(unit.iter().map(|choice| choice.status));
@@ -166,9 +166,12 @@ fn plan<'a>(
 }
 
 /// Asks before standbys do without the repository.
-fn confirm<'a, C: Caller>(caller: &C, choices: impl Iterator<Item = &'a Choice<'a>>) -> Result<(), C::Error> {
+async fn confirm<'a, C: Caller>(
+    caller: &C,
+    choices: impl Iterator<Item = &'a Choice<'a>>,
+) -> Result<(), C::Error> {
     let warnings: String = choices.filter_map(warning).collect();
-    if warnings.is_empty() { Ok(()) } else { caller.confirm(&warnings, "Promote anyway?") }
+    if warnings.is_empty() { Ok(()) } else { caller.confirm(&warnings, "Promote anyway?").await }
 }
 
 fn warning(choice: &Choice<'_>) -> Option<String> {
@@ -199,7 +202,7 @@ async fn promote_to_whole<'a, C: Caller>(
             unit
         } else {
             let unit = choose(&members, listings, force)?;
-            confirm(caller, unit.iter())?;
+            confirm(caller, unit.iter()).await?;
             unit
         };
         let choices = unit.iter().map(|Choice { status, point, offline, .. }| v1::PromotionChoice {

@@ -61,7 +61,7 @@ pub(super) async fn delete(
 ) -> Result<Report, Failure> {
     let (series, listed) = find(client, repository, series).await?;
     if !yes {
-        insist(&consequences(&series.volume, &listed), "Delete them?")?;
+        insist(&consequences(&series.volume, &listed), "Delete them?").await?;
     }
     let job =
         Job::from(client.ask(Cluster::delete_series, DeleteSeriesRequest { series: Some(series) }).await?);

@@ -44,7 +44,7 @@ pub(super) async fn run(client: &Client, args: &UnpinArgs) -> Result<Report, Fai
             "backup {volume}@{name} is pinned by {owner}\n\
              if that is still being restored, it loses data when the backup is deleted\n"
         );
-        insist(&risk, "Remove the pin?")?;
+        insist(&risk, "Remove the pin?").await?;
     }
     let (cluster_id, volume_id) = (series.cluster.0.to_vec(), series.volume.0);
     let backup = BackupRef { repository, cluster_id, volume_id, volume, name, ..Default::default() };

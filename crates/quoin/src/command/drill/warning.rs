@@ -14,7 +14,7 @@ pub(super) async fn confirm(cx: &Context<'_>, settings: &Settings) -> Result<(),
     let in_use = cx.client.volumes(request, |volume| volume.serving_gateway().is_some()).await?;
     let text = text(settings, &cx.status, &in_use);
     if !cx.args.yes {
-        return insist(&text, "Continue?");
+        return insist(&text, "Continue?").await;
     }
     if !cx.client.is_json() {
         eprintln!("{text}");

@@ -46,11 +46,11 @@ pub(crate) struct LeaveArgs {
 }
 
 impl LeaveArgs {
-    fn confirm(&self, name: &str, consequences: &str) -> Result<(), Failure> {
+    async fn confirm(&self, name: &str, consequences: &str) -> Result<(), Failure> {
         if self.yes || self.steps.dry_run {
             Ok(())
         } else {
-            insist(consequences, &format!("Take {name} out?"))
+            insist(consequences, &format!("Take {name} out?")).await
         }
     }
 }
@@ -75,7 +75,8 @@ pub(crate) async fn run(args: LeaveArgs) -> Result<(), Failure> {
             args.confirm(
                 &record.name,
                 "No copy is moved first, so volumes and managers that need this machine stop.\n",
-            )?;
+            )
+            .await?;
             notes = format!(
                 "If the cluster still counts on it, run `quoin leave --machine {}` there.\n",
                 record.name
@@ -190,7 +191,7 @@ async fn move_copies(
             "{name} has {copies} to move to other machines. Its disks must be erased before they are added again."
         ),
     };
-    args.confirm(name, &format!("{disks}\n{notes}"))?;
+    args.confirm(name, &format!("{disks}\n{notes}")).await?;
     if !found.nodes.is_empty() && host.step(format!("drain the storage nodes of {name} ({copies})")) {
         let request = DrainMachineRequest { name: name.clone() };
         for node in host.ask(client, Cluster::drain_machine, request).await??.nodes {

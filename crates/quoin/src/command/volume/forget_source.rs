@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client, name: &str, is_confirmed: bool) -> Resu
             ),
             (true, _) => "the source seems to be intact: if you wait, the rollback is completed\n".to_owned(),
         };
-        insist(&format!("{name}: {loss}\n{better}"), "Forget the source? This cannot be undone.")?;
+        insist(&format!("{name}: {loss}\n{better}"), "Forget the source? This cannot be undone.").await?;
     }
     let request = ForgetSourceRequest { volume: Some(volume.reference()), snapshot: source.snapshot };
     let volume = client.ask(Cluster::forget_source, request).await?;

@@ -84,7 +84,7 @@ pub(crate) async fn roll_back(
     }
     let names = Vec::from_iter(plans.iter().map(|plan| plan.volume_name.as_str())).join(", ");
     if !flags.yes {
-        insist(&summary, &format!("Roll back {names}?"))?;
+        insist(&summary, &format!("Roll back {names}?")).await?;
     } else if client.output == Output::Table {
         eprint!("{summary}");
     }

@@ -49,7 +49,7 @@ impl Caller for Operator {
 
     fn warn(&self, _: &str) {}
 
-    fn confirm(&self, _: &str, _: &str) -> Result<(), Stop> {
+    async fn confirm(&self, _: &str, _: &str) -> Result<(), Stop> {
         Ok(())
     }
 }

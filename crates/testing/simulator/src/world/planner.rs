@@ -23,7 +23,7 @@ impl Caller for Operator {
 
     fn warn(&self, _: &str) {}
 
-    fn confirm(&self, _: &str, _: &str) -> Result<(), Question> {
+    async fn confirm(&self, _: &str, _: &str) -> Result<(), Question> {
         Ok(())
     }
 }

@@ -105,7 +105,7 @@ async fn move_copies(host: &Host, args: &RemoveArgs, client: &Client, node: &Nod
     if !args.yes && !host.is_dry_run {
         let consequences =
             format!("{name} has {copies} to move. Its disk must be erased before it is added again.\n");
-        insist(&consequences, &format!("Remove {name}?"))?;
+        insist(&consequences, &format!("Remove {name}?")).await?;
     }
     if !host.step(format!("drain {name} ({copies})")) {
         return Ok(());
