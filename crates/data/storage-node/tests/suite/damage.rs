@@ -29,7 +29,7 @@ struct Test {
 impl Test {
     fn new(limits: Limits) -> Self {
         let dir = MemDir::new();
-        let faulty = FaultyDir::new(dir.clone());
+        let faulty = without_deferring(dir.clone());
         Self { rig: Rig::new(Arc::new(faulty.clone()), limits), dir, faulty, position: 0 }
     }
 

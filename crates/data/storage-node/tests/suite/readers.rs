@@ -45,13 +45,16 @@ impl Test {
             |seq, snapshot| Message::Snapshot(Snapshot { replica, epoch, seq: Seq(seq), snapshot });
         let trim = Message::Zero(Zero { replica, epoch, seq: Seq(5), offset: 0, length: EXTENT_BYTES });
         let monday = [write(1, 0, 1), write(2, 1, 1), write(3, 2, 1), snapshot(4, MONDAY)];
-        let later = [trim, write(6, 1, 2), snapshot(7, TUESDAY), write(8, 1, 3), Message::Sync(Vec::new())];
-        monday.into_iter().chain(later).for_each(|message| rig.say(message));
-        // Everything gets applied and written back, so that it is only in the files.
-        for _ in 0..2 {
-            rig.now = rig.now + Duration::from_secs(20);
-            rig.node.tick(rig.now).unwrap();
-            rig.pump();
+        let earlier = monday.into_iter().chain([trim, write(6, 1, 2), snapshot(7, TUESDAY)]).collect();
+        // Everything gets applied and written back, so that it is only in the files. Deferred entries go there with the
+        // first write after a checkpoint.
+        for messages in [earlier, vec![write(8, 1, 3)]] {
+            messages.into_iter().chain([Message::Sync(Vec::new())]).for_each(|message| rig.say(message));
+            for _ in 0..2 {
+                rig.now = rig.now + Duration::from_secs(20);
+                rig.node.tick(rig.now).unwrap();
+                rig.pump();
+            }
         }
         let reader = rig.node.on_session(Speaker::Reader);
         rig.end_batch();

@@ -169,8 +169,11 @@ fn no_entry_is_given_up_for_a_passing_error_or_while_the_whole_device_fails() {
 fn a_copy_does_not_turn_into_zeros_while_the_whole_device_fails() {
     let (memory, dir, mut engine) = faulty_disk();
     write(&mut engine, ONE, 1, 0, &[1, 2]).unwrap();
-    checkpoint(&mut engine);
     take_snapshot(&mut engine, 1);
+    write(&mut engine, ONE, 3, 1, &[3]).unwrap();
+    checkpoint(&mut engine);
+    // The extent already borrows, so the next write copies the block that it owns.
+    take_snapshot(&mut engine, 2);
     write_each(&mut engine, [0], 6);
     sync_only(&mut engine);
     ["data", "superblock"]
@@ -178,7 +181,7 @@ fn a_copy_does_not_turn_into_zeros_while_the_whole_device_fails() {
         .for_each(|name| dir.inject(lasting_fault(Operation::Read, name, Effect::InputOutput)));
     let job = engine.start_apply().unwrap();
     assert!(engine.finish_apply(job.run()).is_err());
-    assert_eq!(read(&mut restart(&memory).1, ONE, 0, 2), [6, 2]);
+    assert_eq!(read(&mut restart(&memory).1, ONE, 0, 2), [6, 3]);
 }
 
 #[test]

@@ -93,14 +93,17 @@ fn close_entries_of_a_pass_are_stored_in_one_call() {
 fn new_chunks_are_written_step_by_step() {
     for has_snapshot in [false, true] {
         let dir = WatchedDir::default();
-        let mut engine = open_with(Arc::new(dir.clone()), 256, 8 << 20);
+        let mut engine = open_with(Arc::new(dir.clone()), 256, 128 << 20);
+        // So many entries of a chunk are not deferred.
+        let fill =
+            |engine: &mut Engine, chunk| (0..16).for_each(|at| _ = write_to(engine, chunk * CHUNK + at));
         if has_snapshot {
             engine.create_snapshot(ONE, SnapshotId(1), Seq(1)).unwrap();
         }
-        (0..128).for_each(|chunk| _ = write_to(&mut engine, chunk * CHUNK));
+        (0..128).for_each(|chunk| fill(&mut engine, chunk));
         sync(&mut engine);
         // The first checkpoint does not cover these, but their chunks exist.
-        (128..256).for_each(|chunk| _ = write_to(&mut engine, chunk * CHUNK));
+        (128..256).for_each(|chunk| fill(&mut engine, chunk));
         let job = engine.start_checkpoint(true).unwrap();
         engine.finish_checkpoint(job.run()).unwrap();
         checkpoint_all(&mut engine);
@@ -127,22 +130,22 @@ fn only_so_many_entries_wait_and_not_for_ever() {
 fn nothing_is_deferred_until_checkpoints_have_room_for_it() {
     let memory = MemDir::new();
     let dir = FaultyDir::new(memory.clone());
-    let full = || {
-        let (name_prefix, effect) = ("checkpoint.".to_owned(), Effect::NoSpace);
-        dir.inject(Fault { operation: Operation::Allocate, name_prefix, after: 0, times: u64::MAX, effect });
+    let full_after = |after| {
+        dir.inject(Fault { after, ..lasting_fault(Operation::Allocate, "checkpoint.", Effect::NoSpace) });
     };
     let write_everywhere = |engine: &mut Engine| {
         (0..1024).for_each(|number| _ = write_to(engine, number % 128 * CHUNK + number));
         checkpoint_all(engine);
     };
-    full();
+    // Both files get room for a checkpoint without entries.
+    full_after(2);
     let mut engine = open_with(Arc::new(dir.clone()), 128, 8 << 20);
     write_everywhere(&mut engine);
     assert_eq!(listed(&memory), 0);
     dir.heal();
     write_to(&mut engine, 0);
     checkpoint(&mut engine);
-    full();
+    full_after(0);
     write_everywhere(&mut engine);
     assert!(listed(&memory) > 900, "more than the files had room for at first: {}", listed(&memory));
 }

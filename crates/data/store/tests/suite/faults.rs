@@ -620,7 +620,8 @@ fn bit_rot_in_a_map_is_named_not_served_and_repaired() {
         let changed = engine.changed_since(ONE, View::Live, Seq(since), ExtentIndex(0), 10).unwrap();
         assert!(changed.contains(&(ExtentIndex(1), Seq(u64::MAX))));
     }
-    assert!(matches!(write(&mut engine, ONE, 2, 16, &[7]), Err(Error::Corrupt { .. })));
+    write(&mut engine, ONE, 2, 16, &[7]).unwrap();
+    assert_eq!((read(&mut engine, ONE, 16, 1), try_read(&mut engine, ONE, 17, 1)), (vec![7], Err(17)));
     assert_eq!(read(&mut engine, ONE, 0, 16), [1; 16]);
     assert_eq!(read(&mut engine, ONE, 32, 16), [1; 16]);
     let (sums, data) = blocks(&[1; 16]);

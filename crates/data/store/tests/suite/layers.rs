@@ -59,20 +59,23 @@ fn a_snapshot_is_one_record_whatever_it_holds() {
     assert!(matches!(engine.delete_snapshot(ONE, SnapshotId(2)), Err(Error::UnknownSnapshot { .. })));
 }
 
-/// Writing a part of an extent that a snapshot uses copies 64 KiB, later and to another slot. Until then, and after a
-/// crash, both versions can be read.
+/// Writing a part of an extent that borrows, and that a snapshot uses, copies its own blocks later and to another slot.
+/// Until then, and after a crash, both versions can be read.
 #[test]
-fn in_format_2_the_first_partial_write_copies_and_later_ones_do_not() {
+fn the_first_partial_write_after_a_second_snapshot_copies_and_later_ones_do_not() {
     let dir = MemDir::new();
     format(&dir, 64);
     let mut engine = open(&dir);
     engine.create_replica(ONE, SEGMENT, Bytes::new()).unwrap();
-    write(&mut engine, ONE, 1, 0, &[1, 2, 3, 4]).unwrap();
-    write(&mut engine, ONE, 2, 10, &[5]).unwrap();
-    snapshot(&mut engine, 1, 3);
-    write(&mut engine, ONE, 4, 1, &[22]).unwrap();
+    write(&mut engine, ONE, 1, 15, &[9]).unwrap();
+    snapshot(&mut engine, 1, 2);
+    checkpoint(&mut engine);
+    write(&mut engine, ONE, 3, 0, &[1, 2, 3, 4]).unwrap();
+    write(&mut engine, ONE, 4, 10, &[5]).unwrap();
+    snapshot(&mut engine, 2, 5);
+    write(&mut engine, ONE, 6, 1, &[22]).unwrap();
     let (old, new) = ([1, 2, 3, 4, 0, 0], [1, 22, 3, 4, 0, 0]);
-    let both = |engine: &mut Engine| (read_view(engine, S1, 0, 6), read_view(engine, View::Live, 0, 6));
+    let both = |engine: &mut Engine| (read_view(engine, S2, 0, 6), read_view(engine, View::Live, 0, 6));
     let expected = (old.to_vec(), new.to_vec());
     assert_eq!(both(&mut engine), expected);
     sync_only(&mut engine);
@@ -81,15 +84,15 @@ fn in_format_2_the_first_partial_write_copies_and_later_ones_do_not() {
     assert_sound(&dir);
     let before = engine.statistics().data_bytes;
     apply(&mut engine);
-    // Five blocks written in place, one to the new slot, and four copied there.
+    // Five blocks written before, one to the new slot, and four copied there.
     assert_eq!(engine.statistics().data_bytes - before, (5 + 1 + 4) * BLOCK as u64);
-    assert_eq!((both(&mut engine), used_extents(&engine)), (expected, 2));
+    assert_eq!((both(&mut engine), used_extents(&engine)), (expected, 3));
     let before = engine.statistics().data_bytes;
-    write(&mut engine, ONE, 5, 2, &[33]).unwrap();
+    write(&mut engine, ONE, 7, 2, &[33]).unwrap();
     checkpoint(&mut engine);
-    assert_eq!((engine.statistics().data_bytes - before, used_extents(&engine)), (BLOCK as u64, 2));
+    assert_eq!((engine.statistics().data_bytes - before, used_extents(&engine)), (BLOCK as u64, 3));
     assert_eq!(read_view(&mut engine, View::Live, 0, 4), [1, 22, 33, 4]);
-    assert_eq!(read_view(&mut restart(&dir).1, S1, 0, 6), old);
+    assert_eq!(read_view(&mut restart(&dir).1, S2, 0, 6), old);
     assert_sound(&dir);
 }
 
@@ -449,10 +452,11 @@ fn a_damaged_entry_that_is_overwritten_is_lost_for_snapshots() {
     let mut engine = open(&dir);
     write(&mut engine, ONE, 3, 0, &[3; 16]).unwrap();
     engine.zero(ONE, Seq(4), EXTENT, EXTENT).unwrap();
-    assert!(matches!(write(&mut engine, ONE, 5, 32, &[5]), Err(Error::Corrupt { .. })));
+    write(&mut engine, ONE, 5, 32, &[5]).unwrap();
     checkpoint(&mut engine);
     for engine in [&mut engine, &mut restart(&dir).1] {
         assert_eq!(read_view(engine, View::Live, 0, 32), [vec![3; 16], vec![0; 16]].concat());
+        assert_eq!((read(engine, ONE, 32, 1), try_read(engine, ONE, 33, 1)), (vec![5], Err(33)));
         for extent in 0..3 {
             assert!(matches!(engine.read(ONE, S1, extent * EXTENT, 4096), Err(Error::Corrupt { .. })));
         }
@@ -470,8 +474,10 @@ fn an_unreadable_source_of_a_copy_only_damages_the_copy() {
     engine.create_replica(ONE, SEGMENT, Bytes::new()).unwrap();
     write(&mut engine, ONE, 1, 0, &[1; 16]).unwrap();
     snapshot(&mut engine, 1, 2);
+    write(&mut engine, ONE, 3, 0, &[1; 8]).unwrap();
+    snapshot(&mut engine, 2, 4);
     checkpoint(&mut engine);
-    write(&mut engine, ONE, 3, 4, &[4]).unwrap();
+    write(&mut engine, ONE, 5, 4, &[4]).unwrap();
     sync_only(&mut engine);
     let (operation, effect) = (Operation::Read, Effect::InputOutput);
     // Fails the read of all blocks, and then all three of the first block alone.
@@ -479,7 +485,7 @@ fn an_unreadable_source_of_a_copy_only_damages_the_copy() {
     apply(&mut engine);
     assert_eq!(try_read_view(&mut engine, ONE, View::Live, 0, 4), Err(0));
     assert_eq!(read_view(&mut engine, View::Live, 1, 5), [1, 1, 1, 4, 1]);
-    assert_eq!(read_view(&mut engine, S1, 0, 16), [1; 16]);
+    assert_eq!(read_view(&mut engine, S2, 0, 16), [1; 16]);
 }
 
 #[test]

@@ -143,7 +143,7 @@ fn checkpoints_go_on_without_space_for_a_summary() {
 fn a_map_that_contradicts_the_summary_ends_the_engine_and_is_then_read_whole() {
     let (dir, _, mut engine) = faulty_disk();
     write_each(&mut engine, 0..2, 5);
-    checkpoint(&mut engine);
+    checkpoint_into_maps(&mut engine);
     let former = bytes_of(&dir, "map.1");
     engine.zero(ONE, Seq(3), 0, EXTENT).unwrap();
     checkpoint(&mut engine);

@@ -131,7 +131,10 @@ fn a_start_that_cannot_raise_the_format_fails_and_the_next_one_succeeds() {
 fn an_old_disk_is_raised_on_a_full_filesystem() {
     let memory = old_disk(2);
     let dir = FaultyDir::new(memory.clone());
-    dir.inject(lasting_fault(Operation::Allocate, "", Effect::NoSpace));
+    // Replay allocates for the maps again what they already have, which a real filesystem does not refuse.
+    for name in ["superblock", "starts", "checkpoint.", "summary.", "journal.", "data"] {
+        dir.inject(lasting_fault(Operation::Allocate, name, Effect::NoSpace));
+    }
     assert_is_whole(&mut open(&dir));
     assert_eq!(format_of(&memory.crash(1)), 5);
 }

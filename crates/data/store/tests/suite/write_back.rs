@@ -203,23 +203,26 @@ fn the_page_cache_is_used_without_a_queue() {
     assert_all(&mut try_open(Arc::new(dir.memory.crash(1)), 2).unwrap().0, [2, 0, 0, 2, 2, 0]);
 }
 
-/// A snapshot of many extents with one block each, and a function that writes another block to one of them.
+/// A snapshot of many extents that own one block and borrow one, and a function that writes a third to one of them.
 fn after_a_snapshot() -> (Engine, impl Fn(&mut Engine, u64)) {
     const MANY: u64 = 10_000;
-    let mut engine = open_with(Arc::new(MemDir::new()), MANY, 128 << 20);
-    for extent in 0..MANY {
-        write(&mut engine, ONE, 1 + extent, extent * 16, &[1]).unwrap();
+    let mut engine = open_with(Arc::new(MemDir::new()), 2 * MANY, 128 << 20);
+    for (round, block) in [(0, 0), (1, 2)] {
+        let first = round * (MANY + 1) + 1;
+        for extent in 0..MANY {
+            write(&mut engine, ONE, first + extent, extent * 16 + block, &[1]).unwrap();
+        }
+        take_snapshot(&mut engine, round + 1);
     }
-    engine.create_snapshot(ONE, SnapshotId(1), Seq(MANY + 1)).unwrap();
     while engine.backlog() > 0.0 {
         checkpoint(&mut engine);
     }
     (engine, |engine, extent| {
-        write(engine, ONE, MANY + 2 + extent, extent * 16 + 1, &[2]).unwrap();
+        write(engine, ONE, 2 * MANY + 3 + extent, extent * 16 + 1, &[2]).unwrap();
     })
 }
 
-/// After a snapshot, each small write copies an extent, so the limit on a restart's work comes before the journal's.
+/// After a second snapshot, each small write copies, so the limit on a restart's work comes before the journal's.
 #[test]
 fn copies_count_as_backlog_long_before_writes_have_to_wait() {
     let (mut engine, write_to) = after_a_snapshot();

@@ -1,6 +1,6 @@
 //! A directory whose maps, and perhaps its data file, have a page cache that the test empties.
 
-use quoin_disk::{Dir, File, Lock, MemDir, OpenMode};
+use quoin_disk::{Dir, FaultyDir, File, Lock, MemDir, OpenMode};
 use std::collections::HashSet;
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -12,7 +12,7 @@ const PAGE_BYTES: u64 = 4096;
 /// Clones are the same directory.
 #[derive(Clone)]
 pub(crate) struct CachedDir {
-    inner: MemDir,
+    inner: FaultyDir,
     caches_data: bool,
     cache: Arc<Mutex<Cache>>,
 }
@@ -36,7 +36,11 @@ impl CachedDir {
             data_pages: HashSet::new(),
             unannounced_reads: 0,
         };
-        Self { inner: MemDir::new(), caches_data: false, cache: Arc::new(Mutex::new(cache)) }
+        Self {
+            inner: super::without_deferring(MemDir::new()),
+            caches_data: false,
+            cache: Arc::new(Mutex::new(cache)),
+        }
     }
 
     pub(crate) fn with_cached_data() -> Self {

@@ -6,7 +6,7 @@ pub(crate) mod messages;
 pub(crate) mod rig;
 
 pub(crate) use assignments::assignment;
-use quoin_disk::{Dir, MemDir};
+use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_replication::Timing;
 use quoin_storage_node::node::{Limits, Node, NodeIdentity};
 use quoin_store::{Engine, Identity, Options};
@@ -34,6 +34,15 @@ pub(crate) fn node_with(extents: u64, reserve: u64) -> Node {
     let options =
         Options { journal_file_bytes: 64 << 10, journal_files: 4, reserve_bytes: reserve * EXTENT_BYTES };
     node_on(Arc::new(MemDir::new()), extents, options, OFF, Moment::ZERO)
+}
+
+/// A directory whose two checkpoints get no room for deferred entries. So every applied entry of a [`Rig`] is in its map,
+/// where it can rot or leave the cache.
+pub(crate) fn without_deferring(dir: MemDir) -> FaultyDir {
+    let dir = FaultyDir::new(dir);
+    let (operation, name_prefix) = (Operation::Allocate, "checkpoint.".to_owned());
+    dir.inject(Fault { operation, name_prefix, after: 2, times: u64::MAX, effect: Effect::NoSpace });
+    dir
 }
 
 /// A node on an empty directory.
