@@ -3,7 +3,7 @@
 
 use crate::support::messages::start;
 use crate::support::rig::{GATEWAY, ID, PEER, Rig};
-use crate::support::{OFF, assignment};
+use crate::support::{OFF, assignment, without_deferring};
 use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation};
 use quoin_storage_node::node::{
