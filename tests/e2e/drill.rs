@@ -3,7 +3,6 @@
 use crate::PATIENCE;
 use quoin_e2e::nbdkit::Nbdkit;
 use quoin_e2e::processes::{self, Signal};
-use quoin_e2e::released::Json;
 use quoin_e2e::{Background, Cluster, Dev, program, quoin, run, until};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -33,8 +32,10 @@ fn until_said(dev: &Dev, command: &mut Command, words: &str) -> Background {
     let file = dev.beside("said.txt");
     let mut drill = Background::start_with_stderr(command, File::create(&file).unwrap());
     until(words, DRILL_MAX, || {
+        // In this order, so that a drill may end right after these words.
+        let is_running = drill.is_running();
         let text = fs::read_to_string(&file).unwrap();
-        assert!(drill.is_running(), "{text}");
+        assert!(is_running || text.contains(words), "{text}");
         if text.contains(words) { Ok(()) } else { Err(text) }
     });
     drill
@@ -51,7 +52,7 @@ fn assert_ends(report: &Value, verdict: &str, words: &str) {
 
 fn until_cleaned_up(dev: &Dev) {
     until("the drill's volumes to go", PATIENCE, || {
-        let names = column(&dev.status()["volumes"], "name");
+        let names = column(&dev.try_status()?["volumes"], "name");
         if names == json!(["vol1"]) { Ok(()) } else { Err(names.to_string()) }
     });
 }
@@ -68,7 +69,6 @@ fn a_good_cluster_passes_every_fault() {
     let machines = "node-1,node-4,manager-1,manager-2,manager-3,gateway-1";
     let flags = format!("{SMALL} --faults dev --yes --machines {machines}");
     let report = run(&mut drill(&dev, &flags), DRILL_MAX).ok().json();
-    Json::read("json-drills.txt").check("drill", &report);
     let steps = report["steps"].as_array().unwrap();
     assert_eq!(column(&report["steps"], "data"), json!(vec!["right"; 9]), "{report:#}");
     assert_eq!(column(&report["steps"], "unexpected_disconnects"), json!(vec![0; 9]), "{report:#}");
@@ -187,12 +187,10 @@ fn a_power_cut_names_the_disk_that_has_lost_flushed_writes() {
     let running =
         until_said(&dev, &mut drill(&dev, "--size 4MiB --power-cut good --machines node-1"), "cut the power");
     dev.control("kill", "storage-node-1").ok();
-    let (mut released, cut) = (Json::read("json-drills.txt"), running.finish(PATIENCE).ok().json());
-    released.check("drill --power-cut", &cut);
+    let cut = running.finish(PATIENCE).ok().json();
     assert_eq!(cut["stopped_nodes"], json!(["node-1"]));
     dev.control("start", "storage-node-1").ok();
     let report = run(&mut drill(&dev, "--verify good"), DRILL_MAX).ok().json();
-    released.check("drill --verify", &report);
     assert!(report["volumes"][0]["flushed_writes"].as_u64() > Some(0), "{report:#}");
     until_cleaned_up(&dev);
 

@@ -7,6 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+/// The exit code with which `quoin` says to try later.
+pub const UNAVAILABLE: i32 = 4;
+
 /// A program's output, and how it ended.
 #[derive(Debug)]
 pub struct Ran {
@@ -28,6 +31,15 @@ impl Ran {
     #[track_caller]
     pub fn ok(self) -> Self {
         self.code(0)
+    }
+
+    /// The same as [`Ran::ok`], for `quoin` inside [`until`](crate::until).
+    ///
+    /// # Errors
+    /// It has said to try later, as it does during an election, or before a mover has opened its repository.
+    #[track_caller]
+    pub fn answered(self) -> Result<Self, String> {
+        if self.code == Some(UNAVAILABLE) { Err(self.stderr) } else { Ok(self.ok()) }
     }
 
     /// # Panics
@@ -173,11 +185,11 @@ pub fn quoin(arguments: &[&str]) -> Command {
 /// The same as [`quoin`], for the release with this commit.
 ///
 /// # Panics
-/// If it has not been built, or the caller is not in the module `upgrade`. The other tests run without the releases.
-pub(crate) fn released_quoin(commit: &str, arguments: &[&str]) -> Command {
+/// If it has not been built, or the caller is not in the module `upgrade`. The other tests run without the release.
+pub(crate) fn released_quoin(arguments: &[&str]) -> Command {
     let test = std::thread::current().name().unwrap_or_default().to_owned();
     assert!(test.starts_with("upgrade::"), "{test} uses a release: move it to the module `upgrade`");
-    let path = target().join("released").join(commit).join("quoin");
+    let path = target().join("released").join(crate::released::LAST).join("quoin");
     assert!(path.exists(), "{} does not exist: run `cargo xtask released`", path.display());
     without_settings(path, arguments)
 }

@@ -21,10 +21,9 @@ mod tools;
 mod workspace;
 
 use architecture::Architecture;
-use checks::{Group, Selection, report};
+use checks::{Group, report};
 use clap::{Args, Parser, Subcommand};
 use package::Build;
-use released::Release;
 use std::num::NonZeroU8;
 use std::process::ExitCode;
 
@@ -39,9 +38,12 @@ enum Task {
         package: Option<String>,
         /// Run only the tests that have this in their name
         name: Option<String>,
-        /// Run the slow groups, too
-        #[arg(long, conflicts_with_all = ["package", "group"])]
+        /// Run the slow groups, too, but skip what has passed on this commit
+        #[arg(long, conflicts_with_all = ["package", "group", "changed"])]
         all: bool,
+        /// Run only the slow groups that cover what has changed since BASE [default: origin/main, or main]
+        #[arg(long, value_name = "BASE", conflicts_with_all = ["package", "group"])]
+        changed: Option<Option<String>>,
         /// Run only these slow groups
         #[arg(long, value_delimiter = ',', conflicts_with = "package")]
         group: Vec<Group>,
@@ -76,12 +78,8 @@ enum Task {
     Release(release::Options),
     /// Check the Helm chart, its alerts and its dashboard
     Chart,
-    /// Build the released versions in target/released, for the upgrade tests
-    Released {
-        /// Only this one, such as 0.4.0
-        #[arg(value_parser = Release::parse)]
-        version: Option<Release>,
-    },
+    /// Build the last release in target/released, for the upgrade tests
+    Released,
     /// Run one benchmark, or all those that take only minutes and need no root
     Bench {
         /// Run it this often, and end with the median and the range of each figure
@@ -177,8 +175,10 @@ impl PassedOn {
 /// Exit codes: 0 for success, 1 if something failed, 2 for wrong usage.
 fn main() -> ExitCode {
     let has_passed = match Task::parse() {
-        Task::Test { all: true, .. } => checks::run(Selection::all()),
-        Task::Test { package: None, group, .. } => checks::run(Selection::only(group)),
+        Task::Test { all: true, .. } => checks::run_all(),
+        Task::Test { changed: Some(base), .. } => checks::run_changed(base.as_deref()),
+        Task::Test { package: None, group, .. } if group.is_empty() => checks::run_ordinary(),
+        Task::Test { package: None, group, .. } => checks::run_groups(&group),
         Task::Test { package: Some(package), name, .. } => checks::run_for(&package, name.as_deref()),
         Task::Groups => checks::list_groups(),
         Task::Lint => report("lint", lint::run),
@@ -195,10 +195,7 @@ fn main() -> ExitCode {
         Task::Image(options) => report("image", || image::run(options.build()?)),
         Task::Release(options) => report("release", || release::run(&options)),
         Task::Chart => report("chart", chart::run),
-        Task::Released { version } => {
-            let releases = version.as_ref().map_or(&released::ALL[..], std::slice::from_ref);
-            report("build of the releases", || released::build(releases))
-        }
+        Task::Released => report("build of the last release", released::build),
         Task::Bench { runs, benchmark } => {
             benchmark.map_or_else(|| bench::run_all(runs), |benchmark| benchmark.run(runs))
         }
@@ -237,6 +234,8 @@ mod tests {
             "mutants --seeds 0",
             "test store --all",
             "test --group nothing",
+            "test --changed --all",
+            "test --changed main store",
             "bench nothing",
             "soak --seed 1",
             "package --arch riscv64",

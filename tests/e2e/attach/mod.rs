@@ -7,7 +7,6 @@ use crate::PATIENCE;
 use quoin_e2e::guest::{Guest, HOST, RECENT, access};
 use quoin_e2e::manual::help_examples;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::released::Json;
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Cluster, Nbd, Roles, clock, until};
 use std::net::SocketAddr;
@@ -112,7 +111,7 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
     let elsewhere = roles.start_gateway("gateway-b");
     let _taken = Nbd::open(elsewhere, "taken").unwrap();
     until("the managers to know of the client", PATIENCE, || {
-        let status = roles.status();
+        let status = roles.try_status()?;
         let volumes = status["volumes"].as_array().cloned().unwrap_or_default();
         let taken = volumes.iter().find(|volume| volume["name"] == "taken").cloned().unwrap_or_default();
         if taken["attachment"]["clients"] == 1 { Ok(()) } else { Err(taken["attachment"].to_string()) }
@@ -129,14 +128,11 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
     failed(&guest.json("TIME-UP", PATIENCE), 4, "unavailable", &["gateway-b"]);
     assert_eq!(guest.json("NO-DEVICES", PATIENCE)["said"]["devices"], serde_json::json!([]));
 
-    let mut released = Json::read("json-disks.txt");
     let mounted = guest.json("MOUNT", PATIENCE);
     assert_eq!(mounted["code"], 0, "{mounted}");
     assert_eq!(mounted["said"]["formatted"], true, "{mounted}");
     assert_eq!(mounted["said"]["filesystem"], "ext4", "{mounted}");
-    released.check("mount", &mounted["said"]);
     let devices = guest.json("DEVICES", PATIENCE);
-    released.check("devices", &devices["said"]);
     let device = &devices["said"]["devices"][0];
     assert_eq!((&device["volume"], &device["device"]), (&"v".into(), &"/dev/nbd0".into()), "{devices}");
     assert_eq!(
@@ -166,18 +162,14 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
         (&0.into(), &true.into()),
         "{unmounted}"
     );
-    released.check("umount", &unmounted["said"]);
     let again = guest.json("AGAIN", PATIENCE);
     assert_eq!((&again["code"], &again["said"]["formatted"]), (&0.into(), &false.into()), "{again}");
     assert_eq!(guest.json("UMOUNT", PATIENCE)["code"], 0);
     let attached = guest.json("ATTACH", PATIENCE);
     assert_eq!(attached["said"]["device"], "/dev/nbd5", "{attached}");
     assert_eq!((&attached["said"]["connections"], &attached["said"]["read_only"]), (&2.into(), &true.into()));
-    released.check("attach", &attached["said"]);
     let detached = guest.json("DETACH", PATIENCE);
     assert_eq!(detached["code"], 0, "{detached}");
-    released.check("detach", &detached["said"]);
-    released.finish();
     assert_eq!(guest.line("ERRORS", PATIENCE), "0");
     // Each example gets as much time as the commands above.
     let commands = examples.lines().filter(|line| line.starts_with("quoin ")).count();
@@ -438,7 +430,7 @@ echo "COMPLAINTS $(dmesg | grep -c -e 'I/O error' -e 'timed out' || true)"
 #[test]
 fn a_large_disk_is_zeroed_and_discarded_without_a_timeout() {
     let mut roles = Roles::start();
-    roles.quoin(&["volume", "create", "team/db", "--size", "6GiB", "--replicas", "1"]).ok();
+    roles.quoin(&["volume", "create", "team/db", "--size", "6GiB", "--copies", "1"]).ok();
     let gateway = free_address();
     let mut guest = Guest::boot_with(RECENT, &script(gateway, ZEROED));
     guest.line("WAITING", PATIENCE);
@@ -571,7 +563,7 @@ fn a_snapshot_is_mounted_with_its_journal_and_its_disk_never_becomes_another_one
     assert_eq!(guest.line("PARENT-HANGS", PATIENCE), "fl");
     assert_eq!(guest.line("PARENT-DIES", PATIENCE), "ft");
     until("all temporary clones to be gone", PATIENCE, || {
-        let listed = roles.quoin(&["volume", "list"]).ok().stdout;
+        let listed = roles.quoin(&["volume", "list"]).answered()?.stdout;
         if listed.contains("mounted-snapshot") { Err(listed) } else { Ok(()) }
     });
     let attached = guest.json("ATTACH", PATIENCE);

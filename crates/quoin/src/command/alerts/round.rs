@@ -18,7 +18,6 @@ use futures_util::future::join_all;
 use quoin_alerts::{Ledger, Message, Problem, Rank, Turn, Watch};
 use quoin_api::v1::{CheckSharingRequest, ClaimAlertsRequest, ClusterStatus};
 use quoin_os::clock;
-use quoin_types::hex;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -166,8 +165,5 @@ async fn ask(client: &Client) -> Result<ClusterStatus, Failure> {
 }
 
 fn title(status: &ClusterStatus) -> String {
-    match status.cluster_name.as_str() {
-        "" => format!("cluster {}", hex::encode(&status.cluster_id)),
-        name => format!("cluster {name}"),
-    }
+    format!("cluster {}", status.cluster_name)
 }

@@ -31,7 +31,6 @@ pub(crate) struct DeleteArgs {
 
 pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Failure> {
     let volume = lookup::get(client, &args.name).await?;
-    // Older managers ignore the id.
     if let Some(id) = args.id.filter(|id| *id != volume.id) {
         return Err(Failure::failed(format!(
             "volume {} has the id {}, not {id}: nothing was deleted",
@@ -46,7 +45,7 @@ pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Fai
             (_, false) => " and all its data",
         };
         let question = format!("Delete {} ({}){what}? [y/N] ", volume.name, Size(volume.size_bytes));
-        confirm(&question, "nothing was deleted")?;
+        confirm(&question, "nothing was deleted").await?;
     }
     // The name may have passed to another volume while the question was open. The managers take no id with `force`.
     let id = if asks && !args.force { volume.id } else { args.id.unwrap_or(0) };

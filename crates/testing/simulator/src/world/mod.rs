@@ -48,6 +48,7 @@ pub(crate) use client::{Client, Workload, offset_of, registers};
 pub(crate) use defects::Defect;
 pub(crate) use episodes::Episode;
 pub(crate) use keys::{KEY_NAMES, unwrap_key};
+pub(crate) use manager::HEARTBEAT;
 pub(crate) use network::{ConnId, Machine, Process};
 pub(crate) use node::{NodeProcess, options};
 pub(crate) use rot::Spread;
@@ -74,6 +75,9 @@ use sources::Clones;
 use std::collections::BTreeMap;
 use visitor::Visitor;
 use volumes::UsedVolume;
+
+/// The managers refuse a role that names no version.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Something that happens at a moment of virtual time.
 #[derive(Debug)]

@@ -234,6 +234,7 @@ impl World {
             instance: process.instance.as_bytes().to_vec(),
             data_address: index.to_string(),
             admin_address: "-".into(),
+            version: super::VERSION.into(),
             machine: if self.setup.tests_promises {
                 format!("machine-{}", process.machine)
             } else {
@@ -272,11 +273,6 @@ impl World {
                     && let Some(registration) = agent.on_heartbeat_reply(reply)
                 {
                     self.call_manager(Process::Node(index), Request::RegisterNode(registration));
-                }
-                if let Some(format) =
-                    self.nodes[index].volatile.agent.as_ref().and_then(Agent::ordered_format)
-                {
-                    self.raise_disk_format(index, format);
                 }
             }
             Request::ReportReplicas(_) => {
