@@ -4,12 +4,11 @@ use super::Shell;
 use super::volumes::{open_error, patiently};
 use quoin_api::v1::LocateRequest;
 use quoin_gateway::control::OpenError;
-use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable};
+use quoin_gateway::control::OpenErrorKind::Unavailable;
 use quoin_gateway::core::SnapshotRef;
 use quoin_reader_shell::Found;
 use quoin_types::SnapshotName;
 use std::rc::Rc;
-use tonic::Code;
 
 /// Finds a snapshot for an NBD client. Neither attachments nor publications matter, since they only keep writers apart.
 pub(super) async fn find(shell: &Shell, name: SnapshotName<'_>) -> Result<Found, OpenError> {

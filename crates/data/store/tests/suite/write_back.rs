@@ -4,7 +4,7 @@ use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation, Outcome, device_error};
 use quoin_store::{CheckpointJob, Engine, Error, Options, ReadOutcome, View};
-use quoin_types::{BootId, Seq, SnapshotId, mark};
+use quoin_types::{BootId, Seq, mark};
 use std::sync::Arc;
 
 const EXTENTS: u64 = 48;

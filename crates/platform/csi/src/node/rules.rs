@@ -141,7 +141,7 @@ pub(super) fn volumes_max(memory_bytes: u64) -> u32 {
 mod tests {
     use super::*;
     use quoin_api::v1::{Attachment, Publication};
-    use quoin_attach::mounts::{Table, bound_device};
+    use quoin_attach::mounts::Table;
 
     #[test]
     fn only_new_and_unfinished_volumes_are_formatted() {
