@@ -27,7 +27,7 @@ pub(super) fn expand(node: &Node, request: &NodeExpandVolumeRequest) -> Result<N
             _ => Err(Status::unavailable(format!("{device} still has {now_bytes} of {size_bytes} bytes"))),
         }
     })?;
-    if bound_device(mount).is_none() {
+    if bound_device(&mount).is_none() {
         let writable = disk.mounts().find(|mount| mount.has("rw")).ok_or_else(|| {
             Status::failed_precondition(
                 "the filesystem is read-only; it grows when it is next staged for writing",

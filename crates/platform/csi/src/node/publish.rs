@@ -39,7 +39,7 @@ pub(super) fn publish(node: &Node, request: &NodePublishVolumeRequest) -> Result
     }
     stage::clear_point(node, target)?;
     disk::require_vacant(node, target)?;
-    if let Some(device) = bound_device(staged) {
+    if let Some(device) = bound_device(&staged) {
         // A read-only mount does not prevent writes to a device file in it.
         device.set_read_only(read_only).map_err(failed)?;
     }

@@ -72,7 +72,7 @@ async fn query<T: Send + 'static>(
 
 fn measure(node: &Node, handle: &Claim, path: &str) -> Result<Vec<VolumeUsage>> {
     let (disk, mount) = Disk::at_volume_path(node, handle, path)?;
-    if bound_device(mount).is_some() {
+    if bound_device(&mount).is_some() {
         return Ok(vec![usage(Unit::Bytes, [disk.attached.size_bytes, 0, 0])]);
     }
     let found =
