@@ -8,7 +8,7 @@ use quoin_e2e::Nbd;
 use quoin_identity::{Link, Protocol, Security};
 use quoin_types::identity::Role;
 use quoin_types::*;
-use quoin_wire::*;
+use quoin_wire::{Release, *};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -92,7 +92,7 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
         }),
         Message::ListSnapshots(header),
         Message::List(List { header, since: Seq(0), from: extent, max: 1, view: None }),
-        Message::Fetch(Fetch { header, extent, view: None, knows_loss: true }),
+        Message::Fetch(Fetch { header, extent, view: None }),
         Message::Compare(Compare {
             id,
             replica,

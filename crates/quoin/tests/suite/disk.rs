@@ -47,7 +47,13 @@ fn settle(engine: &mut Engine) {
     }
 }
 
-/// A disk with a replica. Three blocks and three records are in data and map; a last record was reported as durable,
+fn checkpoint(engine: &mut Engine) {
+    settle(engine);
+    let job = engine.start_checkpoint(true).unwrap();
+    engine.finish_checkpoint(job.run()).unwrap();
+}
+
+/// A disk with a replica. Three blocks and three records are applied; a last record was reported as durable,
 /// and is only in the journal.
 fn disk() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
@@ -57,9 +63,7 @@ fn disk() -> tempfile::TempDir {
     let mut engine = engine(dir.path());
     engine.create_replica(ONE, 64 * EXTENT_BYTES, "meta".into()).unwrap();
     write(&mut engine, 1, &[0xa1, 0xa2, 0xa3]);
-    settle(&mut engine);
-    let job = engine.start_checkpoint(true).unwrap();
-    engine.finish_checkpoint(job.run()).unwrap();
+    checkpoint(&mut engine);
     write(&mut engine, 2, &[0xb1]);
     settle(&mut engine);
     // A later batch records that the one before is durable.
@@ -159,9 +163,15 @@ fn all_damage_is_found_in_one_go() {
         assert!(text.contains(words), "{words} is not in {text}");
     }
     assert!(stderr(&output).starts_with("error: damaged: "), "{}", stderr(&output));
-    // A damaged entry is found if the journal has no newer one.
+    // A damaged entry is found if neither the journal nor the checkpoint has a newer one.
     let dir = disk();
-    engine(dir.path()).shutdown().unwrap();
+    let mut running = engine(dir.path());
+    // The first checkpoint may defer the entry, and the second then stores it.
+    for _ in 0..2 {
+        running.put_meta(ONE, "again".into(), None).unwrap();
+        checkpoint(&mut running);
+    }
+    running.shutdown().unwrap();
     rot(dir.path(), "map.1", 4096 + 10);
     let (output, json) = check(dir.path());
     assert_eq!(output.status.code(), Some(5));

@@ -3,6 +3,7 @@ use crate::budget::Resources;
 use quoin_storage_node::node::Limits;
 use std::path::Path;
 use tokio::net::TcpListener;
+use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -83,6 +84,10 @@ fn format_of(config: &Config) -> u8 {
 
 #[tokio::test]
 async fn e8_an_old_disk_is_raised_only_when_the_managers_accept_its_node() {
+    LocalSet::new().run_until(start_old_disks()).await;
+}
+
+async fn start_old_disks() {
     let dir = tempfile::tempdir().unwrap();
     let silent = TcpListener::bind(ANY_PORT).await.unwrap();
     let manager = silent.local_addr().unwrap();

@@ -146,7 +146,7 @@ fn a_map_that_contradicts_the_summary_ends_the_engine_and_is_then_read_whole() {
     checkpoint_into_maps(&mut engine);
     let former = bytes_of(&dir, "map.1");
     engine.zero(ONE, Seq(3), 0, EXTENT).unwrap();
-    checkpoint(&mut engine);
+    checkpoint_into_maps(&mut engine);
     engine.shutdown().unwrap();
     forget_digests(&dir);
     overwrite(&dir, "map.1", 0, &former);
