@@ -14,9 +14,7 @@ const MIB: usize = 1 << 20;
 const LOST: usize = 65_536 + 3 * 4096;
 
 fn start() -> Dev {
-    let dev = Dev::start(&["--size", "64MiB"]);
-    (1..=3).for_each(|node| until_metric(&dev, node, "disk_format", |format| format == 5.0));
-    dev
+    Dev::start(&["--size", "64MiB"])
 }
 
 /// Changes a node's disk while the node is stopped.

@@ -8,6 +8,23 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 const METRICS_PAGE: &str = "docs/reference/metrics.md";
+/// The metrics that only Kubernetes, a volume's limit, `metrics_per_volume` or a refusal brings.
+const NOT_IN_A_PLAIN_CLUSTER: [&str; 14] = [
+    "quoin_claims_grown_total",
+    "quoin_csi_calls_total",
+    "quoin_csi_devices",
+    "quoin_failover_nodes",
+    "quoin_failover_pods_deleted_total",
+    "quoin_failovers_total",
+    "quoin_leftover_snapshots",
+    "quoin_local_volumes_total",
+    "quoin_operator_errors_total",
+    "quoin_gateway_held_back_seconds_total",
+    "quoin_gateway_volume_request_bytes_total",
+    "quoin_gateway_volume_requests_total",
+    "quoin_gateway_volume_stage_seconds_total",
+    "quoin_refusals_total",
+];
 /// For each heading in the reference that has an example: a command that prints such an object, and where.
 const OBJECTS: [(&str, &str, &str); 7] = [
     ("VOLUME", "volume show vol1", ""),
@@ -66,11 +83,11 @@ fn metrics_on(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_cluster_in_use_has_exactly_the_metrics_of_the_reference() {
+fn a_cluster_in_use_has_the_metrics_of_the_reference() {
     let dev = Dev::start(&["--size", "1MiB"]);
     dev.nbd().write_fua(0, &[1; 4096]).unwrap();
     dev.quoin(&["backup", "create", "vol1"]).ok();
-    let mut served = BTreeSet::new();
+    let mut served = BTreeSet::from(NOT_IN_A_PLAIN_CLUSTER.map(str::to_owned));
     for process in ["cluster-manager-1", "storage-node-1", "gateway-1", "mover-1"] {
         let (_, text) = http::get(dev.admin(process), "/metrics").unwrap();
         let names = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());

@@ -1,4 +1,4 @@
-//! Clones, and filling them from their sources (rules F4, F6).
+//! Clones, and filling them from their sources (rule F4).
 
 use crate::lineage::*;
 use crate::*;
