@@ -12,19 +12,17 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the managers may be silent, which covers an election. Without a majority of them, the others have gone.
-const SILENCE_MAX: Duration = Duration::from_secs(8);
-/// The same once they have said that this machine is needed. The machine that needs it may have one of the last two
-/// managers, and be too busy to answer.
-const SILENCE_WHILE_NEEDED_MAX: Duration = Duration::from_secs(30);
+/// When a report is sent again, before the leader forgets the one before.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the managers may be silent before the other machines count as gone. The machine that needs this one may have
+/// one of the last two managers, and be too busy to elect a leader or to answer.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Cluster<A> {
     /// Sends a report. `None` if this machine runs no role, or if the managers cannot advise it.
     ask: Option<A>,
     names: Vec<String>,
     answered_at: Instant,
-    /// How long after that it stops asking.
-    patience: Duration,
 }
 
 /// This machine's cluster.
@@ -39,13 +37,13 @@ pub(super) fn find() -> Cluster<impl AsyncFn(ReportShutdownRequest) -> Result<Re
 
 impl<A: AsyncFn(ReportShutdownRequest) -> Result<ReportShutdownReply, Status>> Cluster<A> {
     fn new(ask: Option<A>, names: Vec<String>) -> Self {
-        Self { ask, names, answered_at: Instant::now(), patience: SILENCE_MAX }
+        Self { ask, names, answered_at: Instant::now() }
     }
 
     /// So that the other machines stay until this one has written its filesystems back.
     pub(super) async fn keep_reporting(&mut self) -> Infallible {
         loop {
-            self.report(!attached().is_empty(), Instant::now() + SILENCE_MAX).await;
+            self.report(!attached().is_empty(), Instant::now() + REPORT_TIMEOUT).await;
             sleep(REPORT_INTERVAL).await;
         }
     }
@@ -54,8 +52,8 @@ impl<A: AsyncFn(ReportShutdownRequest) -> Result<ReportShutdownReply, Status>> C
     pub(super) async fn serve(&mut self, most: Duration) {
         let mut said = String::new();
         let needed = async {
-            while self.ask.is_some() && self.answered_at.elapsed() < self.patience {
-                match self.report(false, self.answered_at + self.patience).await {
+            while self.ask.is_some() && self.answered_at.elapsed() < SILENCE_MAX {
+                match self.report(false, self.answered_at + SILENCE_MAX).await {
                     Some(why) if why.is_empty() => return,
                     Some(why) if why != said => {
                         tracing::info!("other machines still need this one: {why}");
@@ -78,8 +76,6 @@ impl<A: AsyncFn(ReportShutdownRequest) -> Result<ReportShutdownReply, Status>> C
         match timeout_at(deadline, asking).await.ok()? {
             Ok(reply) => {
                 self.answered_at = Instant::now();
-                self.patience =
-                    if reply.wait_for.is_empty() { SILENCE_MAX } else { SILENCE_WHILE_NEEDED_MAX };
                 return Some(reply.wait_for);
             }
             Err(status) if is_unreachable(&status) => {}
@@ -116,9 +112,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_machine_that_was_told_to_wait_bears_a_longer_silence() {
+    async fn a_machine_outlasts_a_slow_election() {
         for hangs in [false, true] {
-            assert_eq!(stops_after(0, 1000, hangs).await, 8, "nobody has said that it is needed");
+            assert_eq!(stops_after(0, 20, hangs).await, 20, "the leader has gone before the first report");
+            assert_eq!(stops_after(0, 1000, hangs).await, 30, "the others have gone before the first report");
             assert_eq!(stops_after(10, 35, hangs).await, 35, "it stays until it is let go");
             assert!((39..=40).contains(&stops_after(10, 1000, hangs).await), "the others have gone");
         }
