@@ -1,4 +1,4 @@
-//! What volumes inherit from snapshots, and which snapshots are therefore needed (rules F4 to F6, D3).
+//! What volumes inherit from snapshots, and which snapshots are therefore needed (rules F4, F5, D3).
 //!
 //! A snapshot that is deleted while it is needed is only *hidden*, and a deleted volume that still has snapshots is
 //! *retained*. Both go in the command that ends their last need. This module does not say when that may happen: the
@@ -106,7 +106,7 @@ impl Volume {
         self.is_filling() || self.retained == Some(Retained::Untrimmed)
     }
 
-    /// Whether only gateways that know sources may have it (rule F6).
+    /// Whether it still reads from a source, as a clone or in a rollback.
     pub fn needs_sources(&self) -> bool {
         self.source.is_some() || self.rollback.is_some()
     }
