@@ -415,7 +415,6 @@ impl File for SimFile {
     fn sync(&self) -> io::Result<()> {
         self.disk.check(&self.name, true)?;
         if self.disk.with(|switches| switches.unreported.remove(&self.name)) {
-            quoin_types::mark!("disk.sync_fails_after_a_durable_write");
             return Err(device_error());
         }
         if self.disk.is_losing_power() {
@@ -484,5 +483,17 @@ mod tests {
         assert!(create(&disk).is_err());
         disk.free_lost_files();
         create(&disk).unwrap();
+    }
+
+    #[test]
+    fn a_failed_durable_write_is_reported_to_the_next_sync_of_its_file() {
+        let disk = SimDisk::new(Random::new(0), 0, None, None);
+        let file = disk.open("journal", OpenMode::OpenOrCreate).unwrap();
+        disk.set_failing(Some(Failing::NextSyncOf("journal")));
+        while !disk.has_failed() {
+            file.write_durably_at(&[IoSlice::new(&[1; 4096])], 0).unwrap_err();
+        }
+        assert!(file.sync().is_err());
+        file.sync().unwrap();
     }
 }

@@ -467,7 +467,16 @@ fn last_round(world: &mut World) -> Result<(), String> {
     repeat_until_answered(world, "the last reads are not answered", World::read_everything, is_quiet)?;
     // No steward repairs a retained volume's copy while its node counts as one that keeps crashing.
     let patience = if world.setup.has_sources { HEALING_MAX } else { LAST_ROUND_MAX };
-    until(world, patience, "the storage nodes do not come to rest", at_rest)?;
+    until(world, patience, "the storage nodes do not come to rest", at_rest).or_else(|problem| {
+        // If a steward had to leave a failed copy behind, the next one comes only after `replace_after`.
+        let is_left =
+            |volume: &Volume| volume.retained.is_some() && volume.attachment.is_none() && volume.dirty;
+        if !(world.observer.harm.may_be_set_back && world.managers.volumes().any(is_left)) {
+            return Err(problem);
+        }
+        let pause = world.setup.replace_after.as_nanos() as Nanos;
+        until(world, pause + patience, "a retained volume is not repaired", at_rest)
+    })?;
     check_volumes(world)?;
     checker::bounded_memory(world)?;
     if world.setup.has_sources {
@@ -504,7 +513,6 @@ fn check_volumes(world: &mut World) -> Result<(), String> {
     };
     match checker::check_volumes(world) {
         Err(problem) if world.observer.harm.is_any() && problem.contains(checker::DAMAGED_AT) => {
-            quoin_types::mark!("faults.source_of_a_copy_has_rotted");
             let before = found_damage(world);
             step(world, World::TWO_CHECKPOINTS)?;
             if found_damage(world) == before { checker::check_volumes(world) } else { Err(problem) }

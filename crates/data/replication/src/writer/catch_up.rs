@@ -129,11 +129,7 @@ impl Segment {
             return true;
         }
         let has_paused = now.since(voter.requested_at) >= self.config.timing.retry;
-        let is_due = has_paused && self.source_for(index).is_none_or(|source| source.accepted() <= position);
-        if is_due {
-            quoin_types::mark!("stream.resent_for_lack_of_a_source");
-        }
-        is_due
+        has_paused && self.source_for(index).is_none_or(|source| source.accepted() <= position)
     }
 
     /// W2: sends a short gap again from memory.
