@@ -8,7 +8,7 @@ use quoin_e2e::Nbd;
 use quoin_identity::{Link, Protocol, Security};
 use quoin_types::identity::Role;
 use quoin_types::*;
-use quoin_wire::{Release, *};
+use quoin_wire::*;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -40,7 +40,7 @@ pub use key::{KeyName, WrappedKey};
 pub use limits::{BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES};
 pub use number::{BlockIndex, Epoch, ExtentIndex, Generation, Seq, Version};
 pub use purpose::Purpose;
-pub use release::Release;
+pub use release::ReleaseNumber;
 pub use role::{ReplicaRole, joint};
 pub use snapshot_name::SnapshotName;
 pub use time::Moment;

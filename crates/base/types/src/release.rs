@@ -4,12 +4,12 @@ use std::fmt;
 
 /// A release, without its patch number, which changes nothing between programs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Release {
+pub struct ReleaseNumber {
     major: u32,
     minor: u32,
 }
 
-impl Release {
+impl ReleaseNumber {
     /// The oldest one whose programs work with this version's.
     pub const OLDEST: Self = Self { major: 0, minor: 5 };
 
@@ -19,7 +19,7 @@ impl Release {
         Some(Self { major: numbers.next()??, minor: numbers.next()?? })
     }
 
-    /// What to do about a program, or a cluster, that is older than [`Release::OLDEST`].
+    /// What to do about a program, or a cluster, that is older than [`ReleaseNumber::OLDEST`].
     pub fn way_to_upgrade(what: &str) -> String {
         format!(
             "upgrade {what} to {} first, or stop the whole cluster and upgrade everything at once",
@@ -28,7 +28,7 @@ impl Release {
     }
 }
 
-impl fmt::Display for Release {
+impl fmt::Display for ReleaseNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.0", self.major, self.minor)
     }

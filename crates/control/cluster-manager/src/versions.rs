@@ -1,7 +1,7 @@
 //! Refuses roles that are too old to take part in a running cluster, all with the same words.
 
 use crate::refused::Refused;
-use quoin_types::Release;
+use quoin_types::ReleaseNumber;
 use std::fmt::Display;
 
 /// The code of the refusal.
@@ -9,19 +9,19 @@ pub(crate) const TOO_OLD: &str = "too_old";
 
 /// Refuses a peer unless its version is recent enough. One that names none is too old.
 pub(crate) fn check(peer: impl Display, version: &str) -> Result<(), Refused> {
-    match Release::of(version) {
-        Some(release) if release >= Release::OLDEST => Ok(()),
+    match ReleaseNumber::of(version) {
+        Some(release) if release >= ReleaseNumber::OLDEST => Ok(()),
         release => Err(too_old(peer, release)),
     }
 }
 
 /// The way out is part of the message, because some old roles show no hint.
-pub(crate) fn too_old(peer: impl Display, release: Option<Release>) -> Refused {
+pub(crate) fn too_old(peer: impl Display, release: Option<ReleaseNumber>) -> Refused {
     let version = match release {
         Some(release) => format!("version {release}"),
-        None => format!("a version before {}", Release::OLDEST),
+        None => format!("a version before {}", ReleaseNumber::OLDEST),
     };
-    let way = Release::way_to_upgrade("it");
+    let way = ReleaseNumber::way_to_upgrade("it");
     Refused::precondition(
         TOO_OLD,
         format!("{peer} runs {version}, which is too old for this cluster: {way}"),

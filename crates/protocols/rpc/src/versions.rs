@@ -6,7 +6,7 @@
 use crate::headers::Link;
 use crate::{ClusterClient, Refusal, is_unreachable};
 use quoin_api::v1::{ListManagersRequest, Manager, ManagerRole};
-use quoin_types::Release;
+use quoin_types::ReleaseNumber;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::{Code, Status};
 
@@ -40,7 +40,9 @@ impl Versions {
 fn judge(managers: &[Manager]) -> Result<bool, Status> {
     let running =
         Vec::from_iter(managers.iter().filter(|one| one.reachable && one.role() != ManagerRole::Waiting));
-    let is_old = |one: &&&Manager| Release::of(&one.version).is_some_and(|release| release < Release::OLDEST);
+    let is_old = |one: &&&Manager| {
+        ReleaseNumber::of(&one.version).is_some_and(|release| release < ReleaseNumber::OLDEST)
+    };
     let found = match running.iter().find(is_old) {
         Some(old) => format!("the cluster manager at {} runs version {}", old.address, old.version),
         // A manager may not know the versions of the others yet, but it names its own.
@@ -51,8 +53,8 @@ fn judge(managers: &[Manager]) -> Result<bool, Status> {
     };
     let refusal = Refusal {
         code: OLD_MANAGERS.to_owned(),
-        message: format!("{found}, and this program needs {} or later", Release::OLDEST),
-        hint: Release::way_to_upgrade("the cluster"),
+        message: format!("{found}, and this program needs {} or later", ReleaseNumber::OLDEST),
+        hint: ReleaseNumber::way_to_upgrade("the cluster"),
     };
     Err(refusal.into_status(Code::FailedPrecondition))
 }

@@ -2,7 +2,7 @@
 
 use super::Duty;
 use crate::view::View;
-use crate::view::backups::{awaits_snapshot, can_do, subject};
+use crate::view::backups::{awaits_snapshot, subject};
 use quoin_cluster::backups::{Attempt, Job, Series, Task};
 use quoin_cluster::commands::{AbandonBackupJob, AttemptResult, BeginAttempt, EndAttempt};
 use quoin_cluster::planner::expiry;
@@ -148,7 +148,10 @@ fn assign(view: View<'_>, job: &Job, room: &mut BTreeMap<InstanceId, usize>) -> 
     if room.values().all(|room| *room == 0) || awaits_snapshot(view.state, job) {
         return None;
     }
-    let able = view.live.online_movers().filter(|(instance, mover)| room[instance] > 0 && can_do(mover, job));
+    let able = view
+        .live
+        .online_movers()
+        .filter(|(instance, mover)| room[instance] > 0 && mover.has_open(job.repository_id));
     let mut able: Vec<_> = able.collect();
     // A refused pin gets few attempts, so their order must not change in between.
     if job.failures == 0 || !job.task.is_about_pin() {

@@ -5,7 +5,6 @@ use super::{Finding, Problem, Rank, Subject};
 use crate::live::{MoverReport, Reach};
 use crate::remark::Remark;
 use crate::view::View;
-use crate::view::backups::can_do;
 use quoin_cluster::backups::{Job, JobStage, Task};
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
     // Standbys pin and unpin all the time, which takes a moment if a mover can do it.
     let is_brief = |job: &Job| {
         matches!(job.task, Task::Pin(_) | Task::Unpin(_))
-            && view.live.online_movers().any(|(_, mover)| can_do(mover, job))
+            && view.live.online_movers().any(|(_, mover)| mover.has_open(job.repository_id))
     };
     let is_notable = |job: &&Job| job.failures > 0 || !(job.task.is_routine() || is_brief(job));
     let pending = view.state.backups().pending().filter(is_notable);

@@ -25,10 +25,6 @@ pub(crate) fn awaits_snapshot(state: &State, job: &Job) -> bool {
     subject(state, job).is_some_and(|(_, snapshot)| snapshot.state != SnapshotState::Ready)
 }
 
-pub(crate) fn can_do(mover: &MoverReport, job: &Job) -> bool {
-    mover.has_open(job.repository_id)
-}
-
 /// All the attempts that a mover is to make.
 pub(crate) fn orders(state: &State, mover: InstanceId) -> Vec<v1::BackupOrder> {
     let order = |job: &Job| {
@@ -95,7 +91,7 @@ impl View<'_> {
                 }
             }
             None if awaits_snapshot(self.state, job) => "waits for its snapshot".into(),
-            None if !self.live.online_movers().any(|(_, mover)| can_do(mover, job)) => {
+            None if !self.live.online_movers().any(|(_, mover)| mover.has_open(job.repository_id)) => {
                 if self.is_replaced(&job.repository, job.repository_id) {
                     let id = job.id;
                     Remark::suggest(

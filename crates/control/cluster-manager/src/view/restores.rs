@@ -1,6 +1,5 @@
 //! Combines restores with what movers report: which movers serve them, and what people are told about that.
 
-use super::backups::can_do;
 use super::lineage::forget_source;
 use super::{View, cluster_id};
 use crate::live::MoverReport;
@@ -33,18 +32,14 @@ pub(crate) fn orders(state: &State, mover: &MoverReport) -> Vec<v1::RestoreOrder
             .to_message(),
         base: restore.base.and_then(|base| volume.restore(base)?.backup.id).to_message(),
     };
-    state.restores().filter(|(_, restore)| can_serve(mover, restore)).map(order).collect()
-}
-
-fn can_serve(mover: &MoverReport, restore: &Restore) -> bool {
-    mover.has_open(restore.backup.repository_id)
+    state.restores().filter(|(_, restore)| mover.has_open(restore.backup.repository_id)).map(order).collect()
 }
 
 impl View<'_> {
     /// Turns a refused pin into a failed attempt while another mover has not tried. It may have other credentials.
     pub(crate) fn try_another_mover(&self, job: &Job, result: &AttemptResult) -> Option<AttemptResult> {
         let found = result.pinned.as_ref().filter(|found| !found.pin_refusal.is_empty())?;
-        let able = self.live.online_movers().filter(|(_, mover)| can_do(mover, job)).count();
+        let able = self.live.online_movers().filter(|(_, mover)| mover.has_open(job.repository_id)).count();
         // The first attempt goes to any of them, and only the later ones take turns.
         let has_turns_left = able > 1 && (job.failures as usize) < able.min(MOVERS_TRIED);
         has_turns_left.then(|| AttemptResult::failed(found.pin_refusal.clone(), ""))
@@ -57,7 +52,8 @@ impl View<'_> {
         all.sort_by_key(|mover| (&mover.address, std::cmp::Reverse(mover.at)));
         all.dedup_by_key(|mover| mover.address.clone());
         let numbered = (0..).map(NodeId::of_mover).zip(all);
-        let mut able: Vec<_> = numbered.filter(|(_, mover)| can_serve(mover, restore)).collect();
+        let mut able: Vec<_> =
+            numbered.filter(|(_, mover)| mover.has_open(restore.backup.repository_id)).collect();
         let first = restore.id.0.checked_rem(able.len() as u64).unwrap_or(0);
         able.rotate_left(first as usize);
         able.sort_by_key(|(_, mover)| {

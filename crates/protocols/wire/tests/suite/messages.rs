@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::extent::Loss;
 use quoin_types::*;
-use quoin_wire::{Release, *};
+use quoin_wire::*;
 use std::time::Duration;
 
 fn replica() -> impl Strategy<Value = ReplicaId> {

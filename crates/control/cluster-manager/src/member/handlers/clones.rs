@@ -1,7 +1,7 @@
 //! Requests to clone a volume or a snapshot, and to free a clone from its source.
 
 use super::lookup::{
-    change_closed, changed_volume, id_of, owner_of, referred_to, until_closed, until_recounted,
+    change_closed, changed_volume, id_of, no_gateway, owner_of, referred_to, until_closed, until_recounted,
     visible_snapshot, volume_of, waits_since,
 };
 use super::snapshots::check_memory;
@@ -156,7 +156,7 @@ pub(super) fn has_gateway(volume: &Volume, cx: &Context<'_>) -> Result<bool, Ref
     if cx.live.is_leader_new() && cx.has_time_for(super::TIME_TO_ANSWER) {
         return Ok(false);
     }
-    Err(Refused::precondition("no_gateway", "no gateway is online", "start one: see `quoin gateway list`"))
+    Err(no_gateway())
 }
 
 pub(crate) fn flatten(request: &v1::FlattenVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {

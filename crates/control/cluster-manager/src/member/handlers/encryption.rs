@@ -1,6 +1,6 @@
 //! Gets the data keys of new volumes from gateways, has them wrapped anew, and finds out who can unwrap them.
 
-use super::lookup::{changed_volume, referred_to};
+use super::lookup::{changed_volume, no_gateway, referred_to};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Until};
 use crate::live::{KeyWish, Wrapping};
 use quoin_api::v1;
@@ -121,11 +121,7 @@ fn outcome(wish: &KeyWish, wrapping: Wrapping, cx: &Context<'_>) -> Result<Optio
 
 fn no_gateway_has(wish: &KeyWish, errors: &[(GatewayId, String)]) -> Refused {
     let Some(((gateway, error), others)) = errors.split_first() else {
-        return Refused::precondition(
-            "no_gateway",
-            "no gateway is online",
-            "start one: see `quoin gateway list`",
-        );
+        return no_gateway();
     };
     let keys = match wish.existing.as_ref().map(WrappedKey::name).filter(|name| **name != wish.name) {
         Some(existing) => format!("both of the keys `{existing}` and `{}`", wish.name),

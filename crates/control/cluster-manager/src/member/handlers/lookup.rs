@@ -190,3 +190,7 @@ pub(super) fn volume_in_use(name: &str, in_use: &InUse, hint: &str) -> Refused {
     };
     Refused::precondition(code, format!("volume `{name}` is attached to gateway {gateway}, {why}"), hint)
 }
+
+pub(super) fn no_gateway() -> Refused {
+    Refused::precondition("no_gateway", "no gateway is online", "start one: see `quoin gateway list`")
+}
