@@ -40,7 +40,7 @@ impl Collector for Figures {
             if leading { count(self.0.view(clock::now(), figure)) } else { 0 }
         };
         let shut_out = of_leader(|view| view.nodes_shut_out().len());
-        let wrong_clocks = of_leader(|view| view.wrong_clocks().len());
+        let wrong_clocks = of_leader(|view| view.wrong_clocks());
         let contended = of_leader(|view| view.contended_volumes().len());
         let authorities = count(self.0.state().security().trust().authorities.len());
         let volumes = Family::<StateLabel, Gauge>::default();
@@ -73,7 +73,7 @@ impl Collector for Figures {
             ),
             ("nodes_faulty", "Storage nodes that report but do not work (0 on followers)", faulty),
             ("nodes_shut_out", "Storage nodes without a valid certificate (0 on followers)", shut_out),
-            ("wrong_clocks", "Managers whose clocks differ from most others (0 on followers)", wrong_clocks),
+            ("wrong_clocks", "Managers whose clocks are wrong (0 on followers)", wrong_clocks),
             ("trusted_cas", "CAs that are trusted: two while one replaces the other", authorities),
             ("volumes_retained", "Deleted volumes that are kept for their snapshots", retained),
             ("volumes_filling", "Volumes that are being flattened, or copied after a rollback", filling),

@@ -45,7 +45,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A manager's clock differs from the others, and tokens and schedules may go by it. `quoin status` names it.
+          summary: A manager's clock is wrong, and tokens and schedules may go by it. `quoin status` names it.
   - name: quoin-process
     rules:
       - alert: QuoinProcessDown

@@ -133,13 +133,24 @@ fn without_snapshot(view: View<'_>, job: &Job) -> Option<Command> {
     })
 }
 
-/// Cancels an expiry that has had to wait, if its policy or the clock has been corrected meanwhile.
+/// Cancels a job that would delete backups by a clock in doubt, and an expiry whose policy or clock was corrected while it
+/// waited. The next backup is followed by another pruning.
 fn reprieved(view: View<'_>, job: &Job) -> Option<Command> {
-    let Task::Expire { policy } = &job.task else { return None };
-    let unix_ms = view.live.surroundings().unix_ms;
+    let believed_until = view.live.believed_until_unix_ms();
     let record =
-        view.state.backups().records_of(job.volume_id).find(|record| record.series() == job.series());
-    let is_due = record.is_some_and(|record| expiry::has_expired(view.state, record, policy, unix_ms));
+        || view.state.backups().records_of(job.volume_id).find(|record| record.series() == job.series());
+    let is_due = match &job.task {
+        Task::Prune { policy, .. } => {
+            let runs = record().and_then(|record| record.runs.get(policy));
+            runs.map_or(0, |runs| runs.backed_up_unix_ms) < believed_until
+        }
+        Task::Expire { policy } => {
+            let unix_ms = view.live.surroundings().unix_ms;
+            unix_ms < believed_until
+                && record().is_some_and(|record| expiry::has_expired(view.state, record, policy, unix_ms))
+        }
+        _ => return None,
+    };
     (!is_due).then(|| AbandonBackupJob { job: job.id, trouble: String::new(), hint: String::new() }.into())
 }
 

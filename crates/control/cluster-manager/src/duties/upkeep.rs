@@ -36,13 +36,15 @@ impl Duty for Upkeep {
                 running.insert(job.series());
             }
         }
+        let is_believed = unix_ms < view.live.believed_until_unix_ms();
         let (first, mut commands) = (std::mem::take(&mut self.next), Vec::new());
         for (examined, record) in state.backups().records_from(first).enumerate() {
             if examined >= EXAMINED_MAX && record.volume_id > first {
                 self.next = record.volume_id;
                 break;
             }
-            let task = upkeep::due(state, record, unix_ms).or_else(|| expiry::due(state, record, unix_ms));
+            let expiry = || expiry::due(state, record, unix_ms).filter(|_| is_believed);
+            let task = upkeep::due(state, record, unix_ms).or_else(expiry);
             let Some(task) = task else { continue };
             // One for each mover leaves room for backups, and none piles up while a repository is away.
             let (repository_id, volume_id) = record.series();

@@ -26,7 +26,7 @@ mod seen;
 mod shutdowns;
 mod space;
 
-pub(crate) use clocks::clock_offset;
+pub(crate) use clocks::{Evidence, WrongClock, clock_offset};
 pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use inquiries::Inquiry;
 pub(crate) use key_orders::{KeyWish, Wrapping};
@@ -196,6 +196,7 @@ impl Live {
         self.tidy_revoked_gateways(state);
         self.inquiries.tidy(now);
         self.clocks.tidy(now, patience);
+        self.judge_own_clock(state);
         state.nodes().values().for_each(|node| self.expect_report(node));
     }
 }

@@ -352,9 +352,8 @@ impl Member {
         let (unix_ms, are_managers_full) = ((self.config.wall_clock)(), self.full_managers(now).is_some());
         let surroundings = Surroundings { unix_ms, are_managers_full };
         self.shared.leader(now).live.set_manager_hosts(&self.hosts);
-        let own_clock = self.identity.member.map(|own| (own, 0));
-        let clocks = std::mem::take(&mut self.clocks).into_iter().chain(own_clock);
-        self.shared.leader(now).live.hear_manager_clocks(clocks);
+        let clocks = std::mem::take(&mut self.clocks).into_iter();
+        self.shared.leader(now).live.hear_manager_clocks(self.identity.member.unwrap_or_default(), clocks);
         let mut due = self.shared.leader(now).due(&self.shared.state(), surroundings);
         due.extend(self.announce_leadership());
         due.extend(self.manager_duties());

@@ -2,7 +2,7 @@
 
 use super::nodes::outlook;
 use super::{Finding, Problem, Rank, Subject};
-use crate::live::Presence;
+use crate::live::{Evidence, Presence, WrongClock};
 use crate::remark::Remark;
 use crate::view::members::{ShutOut, way_back};
 use crate::view::{View, excluded::first_few};
@@ -17,7 +17,7 @@ use std::time::Duration;
 const JOINS_NAMED_MAX: usize = 5;
 
 pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
-    let clocks = view.wrong_clocks().into_iter().map(wrong_clock);
+    let clocks = view.live.wrong_clocks(view.state).into_iter().map(wrong_clock);
     let problems = clocks.chain(unfinished_rotation(view)).chain(refused_joins(view));
     let of_cluster = problems.map(|problem| Subject::Cluster.has(problem));
     gateways(view).into_iter().chain(movers(view)).chain(of_cluster).collect()
@@ -68,13 +68,16 @@ fn movers(view: &View<'_>) -> Vec<Finding> {
     found.collect()
 }
 
-fn wrong_clock((manager, ahead_ms): (u64, i64)) -> Problem {
-    let minutes = (ahead_ms.unsigned_abs() + 30_000) / 60_000;
-    let difference = human(Duration::from_secs(minutes * 60));
-    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+fn wrong_clock(WrongClock { manager, evidence }: WrongClock) -> Problem {
+    let (ms, direction) = match evidence {
+        Evidence::AheadOfMost(ms @ 1..) => (ms.unsigned_abs(), "ahead of most others"),
+        Evidence::AheadOfMost(ms) => (ms.unsigned_abs(), "behind most others"),
+        Evidence::BeforeRecords(ms) => (ms, "before the cluster's oldest event"),
+    };
+    let difference = human(Duration::from_secs(ms.saturating_add(30_000) / 60_000 * 60));
     let text = format!(
-        "the clock of manager {manager} is {difference} {direction} most others: correct it, because tokens, logins, \
-         schedules and events go by the leader's clock"
+        "the clock of manager {manager} is {difference} {direction}: correct it, because tokens, logins, schedules and \
+         events go by the leader's clock, and no snapshot or backup expires while that is in doubt"
     );
     (Rank::Notable, text.into())
 }

@@ -79,9 +79,9 @@ impl View<'_> {
             .collect()
     }
 
-    /// The numbers of the managers whose clocks are wrong, and by how many milliseconds they are ahead.
-    pub fn wrong_clocks(&self) -> Vec<(u64, i64)> {
-        self.live.wrong_clocks(self.state)
+    /// How many managers have a wrong clock.
+    pub fn wrong_clocks(&self) -> usize {
+        self.live.wrong_clocks(self.state).len()
     }
 
     /// What stops working without a member. The words fit both before and after its revocation.

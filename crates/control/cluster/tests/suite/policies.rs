@@ -172,7 +172,67 @@ fn a_wrong_clock_costs_two_snapshots_at_most_and_never_those_of_others() {
     assert_eq!([MONDAY + 3650 * DAY, u64::MAX, 0].map(after), [vec![2, 3], vec![2, 3], vec![]]);
 }
 
+/// The times that are left if all that has expired is deleted after each snapshot.
+fn left_of(keep: Keep, times: impl IntoIterator<Item = u64>) -> Vec<u64> {
+    let mut left = Vec::new();
+    for time in times {
+        left.push(time);
+        for index in expired(keep, &left).into_iter().rev() {
+            left.remove(index);
+        }
+    }
+    left
+}
+
+#[test]
+fn snapshots_of_a_wrong_clock_displace_none_and_expire_in_the_end() {
+    let month = |number: u64| MONDAY + number * 31 * DAY;
+    let keep = Keep { monthly: 6, ..Keep::default() };
+    let (history, later) = ((0..6).map(month), (6..12).map(month));
+    let in_1970 = [MINUTE; 3];
+    let random = [40 * DAY, 4000 * DAY, 9000 * DAY];
+    let in_the_history = [month(0) + HOUR, month(2) + HOUR, month(4) + HOUR];
+    for wrong in [in_1970, random, in_the_history] {
+        let flapping = wrong.into_iter().zip(1..).flat_map(|(wrong, hours)| [wrong, month(5) + hours * HOUR]);
+        let times = history.clone().chain(flapping);
+        let left = left_of(keep, times.clone());
+        assert!(history.clone().take(5).all(|time| left.contains(&time)), "{wrong:?}: {left:?}");
+        assert_eq!(left_of(keep, times.chain(later.clone())), Vec::from_iter(later.clone()), "{wrong:?}");
+    }
+
+    // Nothing is pruned while such a clock is disputed.
+    let times = Vec::from_iter(history.chain([month(100), month(101), month(5) + HOUR]));
+    assert_eq!(expired(keep, &times), [0; 0]);
+    assert_eq!(left_of(keep, times.into_iter().chain(later.clone())), Vec::from_iter(later));
+    let within = Keep { within_seconds: 2 * DAY_SECONDS, ..Keep::default() };
+    assert_eq!(expired(within, &[month(100), MONDAY, MONDAY + DAY]), [0; 0]);
+    assert_eq!(expired(within, &[month(100), MONDAY, MONDAY + 2 * DAY]), [0, 1]);
+}
+
+#[test]
+fn snapshots_from_the_future_do_not_fill_a_volume_for_good() {
+    let policy = hourly(Keep { hourly: 1000, ..Keep::default() });
+    let times = (0..999).map(|hour| MONDAY + hour * HOUR).chain([u64::MAX, MONDAY + 999 * HOUR]);
+    let volume = taken_at(times);
+    assert_eq!(to_delete(&policy, &volume), [&volume.snapshots[999]]);
+}
+
 proptest! {
+    /// A clock that is set back only adds to what is kept, whatever it shows.
+    #[test]
+    fn a_clock_that_is_set_back_costs_no_snapshot(
+        gaps in prop::collection::vec(prop_oneof![1..2 * HOUR, 1..20 * DAY], 1..40),
+        [hourly, daily, weekly, monthly, yearly] in prop::array::uniform5(0..4_u32),
+        within_seconds in prop_oneof![Just(0), 0..30 * DAY_SECONDS],
+        back in prop_oneof![DAY * 400..DAY * 800, DAY * 400..MONDAY],
+    ) {
+        let keep = Keep { last: 0, hourly, daily, weekly, monthly, yearly, within_seconds };
+        let right = Vec::from_iter(gaps.iter().scan(MONDAY, |now, gap| { *now += gap; Some(*now) }));
+        let (kept, newest) = (left_of(keep, right.clone()), right[right.len() - 1]);
+        let left = left_of(keep, right.into_iter().chain([newest - back, newest]));
+        prop_assert!(kept.iter().all(|time| left.contains(time)), "{kept:?}, but {left:?}");
+    }
+
     /// Deleting as time goes by must not lose what a later decision would have kept.
     #[test]
     fn deleting_after_every_snapshot_keeps_the_same_as_deleting_once(

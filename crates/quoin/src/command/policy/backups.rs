@@ -1,5 +1,6 @@
 //! `quoin policy prune`, for a policy that makes backups.
 
+use super::prune::{LeadersClock, PruneArgs};
 use super::show::is_under;
 use crate::client::{Client, Cluster};
 use crate::command::backup::jobs::Job;
@@ -10,6 +11,7 @@ use crate::command::volume::lookup;
 use crate::failure::Failure;
 use crate::view::{Report, words};
 use quoin_api::v1::{DeleteBackupRequest, DeleteBackupTask};
+use quoin_backup::Backup;
 use quoin_cluster::policy::Policy;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -22,10 +24,10 @@ pub(super) async fn prune(
     client: &Client,
     policy: &Policy,
     repository: &str,
-    dry_run: bool,
-    yes: bool,
+    clock: LeadersClock,
+    &PruneArgs { dry_run, yes, .. }: &PruneArgs,
 ) -> Result<Report, Failure> {
-    let doomed = expired(client, policy, repository).await?;
+    let doomed = expired(client, policy, repository, clock).await?;
     let names = doomed.iter().filter_map(|one| Some((&one.volume, &one.backup.as_ref()?.name)));
     let what = format!("{} of policy {}", words::count(doomed.len(), "backup", "backups"), policy.name);
     let text = if dry_run {
@@ -55,6 +57,7 @@ async fn expired(
     client: &Client,
     policy: &Policy,
     repository: &str,
+    clock: LeadersClock,
 ) -> Result<Vec<DeleteBackupRequest>, Failure> {
     let volumes = lookup::without_segments(client).await?;
     let volumes: BTreeMap<_, _> =
@@ -68,6 +71,10 @@ async fn expired(
             continue;
         };
         let expired = quoin_mover::expired(&listed.backups, &policy.name, policy.keep);
+        let newest = listed.backups.iter().rfind(|backup| backup.about.policy.as_ref() == Some(&policy.name));
+        if let Some(Backup { about, .. }) = newest.filter(|_| !expired.is_empty()) {
+            clock.check(&volume.name, &about.name, about.created_unix_ms)?;
+        }
         doomed.extend(expired.into_iter().map(|backup| DeleteBackupRequest {
             repository: repository.clone(),
             cluster_id: volume.cluster_id.clone(),

@@ -9,8 +9,9 @@ use crate::command::wait::Progress;
 use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
-use quoin_api::v1::DeleteSnapshotRequest;
+use quoin_api::v1::{DeleteSnapshotRequest, ListPoliciesRequest, Snapshot, Volume};
 use quoin_cluster::planner::policies::expired;
+use quoin_cluster::policy::Policy;
 use serde::Serialize;
 use std::io::{self, IsTerminal};
 use tonic::Code;
@@ -21,10 +22,10 @@ pub(crate) struct PruneArgs {
     name: String,
     /// Only list what would be deleted
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long)]
-    yes: bool,
+    pub(super) yes: bool,
 }
 
 /// A snapshot that is to be deleted.
@@ -34,17 +35,58 @@ pub(super) struct Doomed {
     pub(super) name: String,
 }
 
+/// What the leader says about its clock. Managers of the last release say nothing.
+#[derive(Clone, Copy)]
+pub(super) struct LeadersClock {
+    believed_until_unix_ms: Option<u64>,
+}
+
+impl LeadersClock {
+    async fn ask(client: &Client) -> Result<Self, Failure> {
+        let reply = client.ask(Cluster::list_policies, ListPoliciesRequest {}).await?;
+        Ok(Self { believed_until_unix_ms: reply.believed_until_unix_ms })
+    }
+
+    /// Refuses to prune by the time of a volume's newest snapshot or backup, unless that can be believed.
+    pub(super) fn check(self, volume: &str, newest: &str, unix_ms: u64) -> Result<(), Failure> {
+        match self.believed_until_unix_ms {
+            Some(0) => {
+                Err(Failure::unavailable("nothing is pruned while the leading manager's clock is in doubt")
+                    .hint("`quoin status` names the clock"))
+            }
+            Some(until) if unix_ms >= until => Err(Failure::unavailable(format!(
+                "nothing is pruned, because {volume}@{newest} is dated in the future"
+            ))
+            .hint("check the managers' clocks, and try again after the policy's next run")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The snapshots of a volume that a policy no longer keeps. It only loses any while it is under the policy.
+pub(super) fn expired_snapshots<'a>(policy: &'a Policy, volume: &'a Volume) -> Vec<&'a Snapshot> {
+    if policy.repository.is_some() || !is_under(policy, volume) {
+        return Vec::new();
+    }
+    let snapshots = Vec::from_iter(snapshots_of(&policy.name, volume));
+    let times = Vec::from_iter(snapshots.iter().map(|snapshot| snapshot.created_unix_ms));
+    expired(policy.keep, &times).into_iter().map(|index| snapshots[index]).collect()
+}
+
 pub(crate) async fn run(client: &Client, args: PruneArgs) -> Result<Report, Failure> {
     let policy = get(client, &args.name).await?.policy;
+    let clock = LeadersClock::ask(client).await?;
     if let Some(repository) = &policy.repository {
-        return super::backups::prune(client, &policy, repository, args.dry_run, args.yes).await;
+        return super::backups::prune(client, &policy, repository, clock, &args).await;
     }
     let mut doomed = Vec::new();
-    for volume in lookup::without_segments(client).await?.iter().filter(|one| is_under(&policy, one)) {
-        let snapshots: Vec<_> = snapshots_of(&policy.name, volume).collect();
-        let times: Vec<_> = snapshots.iter().map(|snapshot| snapshot.created_unix_ms).collect();
-        let of = |index: usize| Doomed { volume: volume.name.clone(), name: snapshots[index].name.clone() };
-        doomed.extend(expired(policy.keep, &times).into_iter().map(of));
+    for volume in &lookup::without_segments(client).await? {
+        let expired = expired_snapshots(&policy, volume);
+        if let Some(newest) = snapshots_of(&policy.name, volume).last().filter(|_| !expired.is_empty()) {
+            clock.check(&volume.name, &newest.name, newest.created_unix_ms)?;
+        }
+        let named = |one: &Snapshot| Doomed { volume: volume.name.clone(), name: one.name.clone() };
+        doomed.extend(expired.into_iter().map(named));
     }
     let count = words::count(doomed.len(), "snapshot", "snapshots");
     let text = if args.dry_run {

@@ -6,6 +6,7 @@ mod backup_policies;
 mod backups;
 mod balance;
 mod causes;
+mod clocks;
 mod clones;
 mod cluster_drill;
 mod cluster_name;

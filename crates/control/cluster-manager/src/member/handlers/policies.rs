@@ -17,5 +17,8 @@ pub(crate) fn delete(request: &v1::DeletePolicyRequest, cx: &Context<'_>) -> Nex
 }
 
 pub(crate) fn list(_: &v1::ListPoliciesRequest, cx: &Context<'_>) -> Next<v1::ListPoliciesReply> {
-    cx.read(|view| Ok(v1::ListPoliciesReply { policies: view.policies() }))
+    cx.read(|view| {
+        let believed_until_unix_ms = Some(view.live.believed_until_unix_ms());
+        Ok(v1::ListPoliciesReply { policies: view.policies(), believed_until_unix_ms })
+    })
 }

@@ -14,7 +14,7 @@ use crate::policy::{DAY_SECONDS, KEPT_MAX, Policy};
 use crate::series::Record;
 use crate::snapshot_names::{unused_name, utc};
 use crate::{Snapshot, SnapshotState, State, Volume, VolumeStage};
-use quoin_retention::DELETED_PER_TAKEN;
+use quoin_retention::{DELETED_PER_TAKEN, misdated};
 use quoin_types::SnapshotId;
 use quoin_types::random::mix;
 
@@ -126,7 +126,12 @@ pub fn to_delete<'a>(policy: &Policy, volume: &'a Volume) -> Vec<&'a Snapshot> {
     let ready: Vec<_> =
         own(policy, volume).filter(|snapshot| snapshot.state == SnapshotState::Ready).collect();
     let times: Vec<u64> = ready.iter().map(|snapshot| snapshot.created_unix_ms).collect();
-    expired(policy.keep, &times).into_iter().take(DELETED_PER_TAKEN).map(|index| ready[index]).collect()
+    let mut doomed = expired(policy.keep, &times);
+    // Those of a wrong clock come on top of what the rules keep. They only age as others are taken, which needs room.
+    if doomed.is_empty() && ready.len() > KEPT_MAX {
+        doomed.extend(misdated(&times).last());
+    }
+    doomed.into_iter().take(DELETED_PER_TAKEN).map(|index| ready[index]).collect()
 }
 
 /// A name such as `hourly-20270105-0200` that none of the volumes has yet.
