@@ -127,7 +127,7 @@ fn the_pages_on_backups_can_be_followed() {
     reader.follow("backups/backups", "backup delete db@monday");
     assert_eq!([reader.read("copy"), reader.read("db2"), reader.read("db")], [1, 2, 1]);
 
-    // The second example replaces the policy of the first, and must not make it keep or check less.
+    // The second example changes the policy of the first, and must not make it keep or check less.
     reader.follow("backups/backups", "policy set");
     let before = reader.dev.json(&["policy", "show", "nightly"]);
     reader

@@ -27,7 +27,16 @@ fn pruning_spares_the_volumes_that_have_left_the_policy_or_are_retained() {
     until_taken(4);
     run("volume set p/left --no-policy rare");
     run("volume delete p/gone --keep-snapshots --yes");
-    set(1);
+    let refusal = |flags: &str| {
+        dev.quoin(&Vec::from_iter(["policy", "set", "rare"].into_iter().chain(flags.split(' '))))
+            .code(1)
+            .stderr
+    };
+    assert!(refusal("--keep 1").contains("policy rare would delete 1 snapshot\n"));
+    assert!(refusal("--unset prefix").contains("no longer take snapshots of 2 volumes: p/kept and p/new"));
+    let longer = run("policy set rare --keep 20");
+    assert_eq!((&longer["prefix"], &longer["group"]), (&json!("p/"), &json!(true)));
+    run("policy set rare --keep 1 --yes");
 
     let first = run("snapshot list p/kept")["snapshots"][0].take();
     let doomed = json!([{ "volume": "p/kept", "name": first["name"] }]);

@@ -85,7 +85,9 @@ fn a_policy_uploads_what_has_changed_prunes_and_frees_space() {
 
     let old_packs = objects(&dev, "data");
     write(&mut nbd, &mut content, 0..400, 3);
-    set(1);
+    let said = dev.quoin(&["policy", "set", "rare", "--keep", "1"]).code(1).stderr;
+    assert!(said.contains("policy rare would delete 1 backup\n"), "{said}");
+    assert_eq!(run(&dev, "policy set rare --keep 1 --yes")["repository"], "local");
     assert_eq!(run(&dev, "policy prune rare --dry-run")["backups"][0]["name"], all[0]["name"]);
     run(&dev, "backup create vol1 mine");
     assert_eq!(run(&dev, "policy prune rare --yes")["backups"].as_array().unwrap().len(), 1);
@@ -102,6 +104,8 @@ fn a_policy_uploads_what_has_changed_prunes_and_frees_space() {
         dev.quoin(&["backup", "delete", "--series", series, "--yes"]).code(1).stderr.contains("still exists")
     );
     run(&dev, "volume delete vol1 --yes --force");
+    let said = dev.quoin(&["policy", "set", "rare", "--keep-deleted", "1h"]).code(1).stderr;
+    assert!(said.contains("would delete up to 1 backup of volumes that have been deleted for 1 h"), "{said}");
     assert!(dev.quoin(&["backup", "delete", "--series", series]).code(1).stderr.contains("not confirmed"));
     run(&dev, &format!("backup delete --series {series} --yes"));
     until_backups(&dev, <[Value]>::is_empty);
@@ -122,8 +126,9 @@ fn a_flipped_bit_is_found_the_next_backup_is_sound_and_a_damaged_head_can_be_rep
     until_status_says(&dev, "the volume has been backed up again since");
     assert!(export(&dev, "vol1@latest") == content);
     assert_eq!(leader_has(&dev, r#"quoin_manager_backup_checks_failed{repository="local"}"#), 1.0);
-    let said = dev.quoin(&["policy", "set", "rare", "--every", "366d", "--keep", "1"]).ok().stderr;
-    assert!(said.contains("no longer makes backups"), "{said}");
+    let said = dev.quoin(&["policy", "set", "rare", "--unset", "repository"]).code(1).stderr;
+    assert!(said.contains("would no longer make backups of 1 volume: vol1"), "{said}");
+    assert_eq!(run(&dev, "policy set rare --unset repository --yes")["check"], Value::Null);
     run(&dev, "policy delete rare");
     until_backups(&dev, |all| all.len() == 2);
 

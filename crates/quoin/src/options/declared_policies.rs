@@ -1,6 +1,7 @@
-//! Policies as the chart's values declare them: the flags of `quoin policy set`, in JSON.
+//! Policies as the chart's values declare them: the flags of `quoin policy set`, in JSON. Unlike that command, they replace
+//! all of a policy's settings.
 
-use super::policy::{self, SetArgs};
+use super::policy::Terms;
 use clap::{Args, Command, FromArgMatches};
 use quoin_cluster::policy::Policy;
 use serde_json::Value;
@@ -32,14 +33,14 @@ fn policy(name: &str, terms: &BTreeMap<String, Value>) -> Result<Policy, String>
             other => Some(format!("--{flag}={other}")),
         }
     });
-    let command = SetArgs::augment_args(Command::new("policy")).no_binary_name(true);
+    let command = Terms::augment_args(Command::new("policy")).no_binary_name(true);
     let matches = command.try_get_matches_from(flags.chain(["--".to_owned(), name.to_owned()]));
-    let args = matches.and_then(|matches| SetArgs::from_arg_matches(&matches)).map_err(|error| {
+    let args = matches.and_then(|matches| Terms::from_arg_matches(&matches)).map_err(|error| {
         let text = error.to_string();
         let cause = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
         cause.split_whitespace().collect::<Vec<_>>().join(" ")
     })?;
-    let policy = policy::read(args).map_err(|failure| failure.message)?;
+    let policy = args.over(None).map_err(|failure| failure.message)?;
     policy.check().map_err(|refusal| refusal.to_string())?;
     Ok(policy)
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod delete;
 mod list;
+mod losses;
 mod prune;
 mod set;
 mod show;
@@ -11,7 +12,6 @@ use super::answer;
 use crate::client::{Client, Cluster};
 use crate::common_args::WithClient;
 use crate::failure::Failure;
-use crate::options::policy::SetArgs;
 use clap::Subcommand;
 use quoin_api::v1::{self, ListPoliciesRequest, PolicyStatus};
 use quoin_cluster::Labels;
@@ -21,8 +21,8 @@ use serde_json::json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a policy, or replace all its settings
-    Set(SetArgs),
+    /// Create a policy, or change its settings
+    Set(set::SetArgs),
     /// List the policies
     List,
     /// Show a policy and its volumes
