@@ -106,8 +106,9 @@ fn a_cluster_runs_from_the_debian_package_which_keeps_configuration_and_data() {
     runs(system.path("usr/bin/quoin"));
 
     let (configuration, data) = (system.path("etc/quoin/gateway.toml"), system.path("var/lib/quoin/data"));
-    let keys = ["offsite.key", "ca.pem", "keys/tenant", "other/other.key"]
-        .map(|path| system.path("etc/quoin").join(path));
+    let keys =
+        ["offsite.key", "ca.pem", "keys/tenant", "other/other.key", "backups", "tenants/a", "key.toml"]
+            .map(|path| system.path("etc/quoin").join(path));
     for path in keys.iter().chain([&configuration, &data]) {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "mine").unwrap();
