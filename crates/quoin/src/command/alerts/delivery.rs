@@ -14,6 +14,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 const SENDMAIL: [&str; 3] = ["/usr/sbin/sendmail", "/usr/lib/sendmail", "/usr/bin/sendmail"];
+/// The command may have a secret. Every user can read a process's arguments, but not its environment.
+const LINE_VARIABLE: &str = "QUOIN_ALERT_COMMAND";
+const RUN_LINE: &str = r#"eval "unset QUOIN_ALERT_COMMAND; $QUOIN_ALERT_COMMAND""#;
 const SEND_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) enum Delivery<'a> {
@@ -51,15 +54,17 @@ impl<'a> Delivery<'a> {
 
     pub(super) async fn send(&self, message: &Message) -> Result<(), Failure> {
         let (program, arguments, input) = match *self {
-            Self::Command { line, is_json: true } => {
-                ("/bin/sh", ["-c", line], json_line(&serde_json::json!(message)))
+            Self::Command { is_json: true, .. } => {
+                ("/bin/sh", ["-c", RUN_LINE], json_line(&serde_json::json!(message)))
             }
-            Self::Command { line, is_json: false } => ("/bin/sh", ["-c", line], message.text.clone()),
+            Self::Command { is_json: false, .. } => ("/bin/sh", ["-c", RUN_LINE], message.text.clone()),
             Self::Mail { program } => (program, ["-i", "root"], message.mail_to_root()),
         };
+        let line = if let Self::Command { line, .. } = self { Some((LINE_VARIABLE, line)) } else { None };
         let cannot_run = |error| Failure::io(format!("run {program}"), &error);
         let mut child = Command::new(program)
             .args(arguments)
+            .envs(line)
             .env("QUOIN_ALERT_SUBJECT", &message.subject)
             .env("QUOIN_ALERT_LEVEL", message.level.label())
             .stdin(Stdio::piped())
@@ -96,6 +101,20 @@ mod tests {
         let name = "$(echo a) `echo b` \"c' ; d";
         Delivery::Command { line: &line, is_json: false }.send(&Message::test(name)).await.unwrap();
         assert_eq!(std::fs::read_to_string(file.path()).unwrap().matches(name).count(), 2);
+    }
+
+    #[tokio::test]
+    async fn the_command_is_neither_in_the_process_list_nor_passed_on() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let line = format!(
+            "url=swordfish; cat /proc/$$/cmdline /proc/self/environ >{}; true",
+            file.path().display()
+        );
+        Delivery::Command { line: &line, is_json: false }.send(&Message::test("a")).await.unwrap();
+        let seen = String::from_utf8_lossy(&std::fs::read(file.path()).unwrap()).into_owned();
+        assert!(
+            seen.starts_with("/bin/sh") && seen.contains("QUOIN_ALERT_LEVEL") && !seen.contains("swordfish")
+        );
     }
 
     #[tokio::test(start_paused = true)]
