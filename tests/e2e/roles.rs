@@ -1,8 +1,12 @@
 //! Runs each role by itself, as systemd or Kubernetes do.
 
 use crate::PATIENCE;
+use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Cluster, Nbd, Roles, http, processes, quoin, run, until};
+use quoin_e2e::{Cluster, Dev, Nbd, Roles, http, processes, quoin, run, until};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 #[test]
 fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
@@ -68,7 +72,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
         roles.terminate(name, PATIENCE).ok();
     }
     // The logs are JSON.
-    let log = std::fs::read_to_string(roles.log_dir().join("node-1.log")).unwrap();
+    let log = fs::read_to_string(roles.log_dir().join("node-1.log")).unwrap();
     assert!(!log.is_empty());
     for line in log.lines() {
         let entry: serde_json::Value =
@@ -90,7 +94,7 @@ fn a_bad_option_is_refused_by_name_with_a_hint() {
         ("journal_files = 1", "journal_files"),
         ("jurnal_files = 8", "jurnal_files"),
     ] {
-        std::fs::write(&config, format!("{good}{line}\n")).unwrap();
+        fs::write(&config, format!("{good}{line}\n")).unwrap();
         let ran = run(quoin(&["storage-node", "--config"]).arg(&config), PATIENCE).code(2);
         assert!(
             ran.stderr.starts_with("error: bad usage: ") && ran.stderr.contains(name),
@@ -99,7 +103,7 @@ fn a_bad_option_is_refused_by_name_with_a_hint() {
         );
         assert!(ran.stderr.contains("hint: "), "{line}: {}", ran.stderr);
     }
-    std::fs::write(&config, &good).unwrap();
+    fs::write(&config, &good).unwrap();
     let ran = run(quoin(&["storage-node", "--config"]).arg(&config).env("QUOIN_CAPACITY", "much"), PATIENCE)
         .code(2);
     assert!(ran.stderr.contains("capacity") && ran.stderr.contains("QUOIN_CAPACITY"), "{}", ran.stderr);
@@ -118,4 +122,21 @@ fn a_gateway_that_does_not_fit_its_socket_unit_ends_with_the_code_that_stops_res
     );
     roles.finish("gateway-1").code(2);
     assert!(roles.log("gateway-1").contains("hint: add it to `listen`"));
+}
+
+#[test]
+fn every_role_closes_its_data_directory_to_other_users() {
+    let dev = Dev::start(&["--size", "16MiB"]);
+    let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+    for role in ["cluster-manager-1", "storage-node-1", "gateway-1"] {
+        let dir = &dev.dir().join("data").join(role);
+        assert_eq!(mode(dir), 0o700, "{role}");
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o775)).unwrap();
+        dev.replace(role, Signal::TERM);
+        until("the directory to be closed", PATIENCE, || match mode(dir) {
+            0o700 => Ok(()),
+            other => Err(format!("{role}: {other:o}")),
+        });
+    }
+    assert_eq!(mode(&dev.dir().join("data/storage-node-1/data")), 0o600);
 }

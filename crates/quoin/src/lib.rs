@@ -18,6 +18,7 @@ mod cli;
 mod client;
 mod command;
 mod common_args;
+mod data_dir;
 mod dev_cluster;
 mod failure;
 mod files;

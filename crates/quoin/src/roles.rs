@@ -1,5 +1,6 @@
 //! Runs the roles: logging, a runtime, the signals that end them, and the role's own `run`.
 
+use crate::data_dir::make_private;
 use crate::failure::Failure;
 use crate::options::Logging;
 use crate::options::gateway::check_access_files;
@@ -22,7 +23,7 @@ pub(crate) const UNEXPECTED_SOCKET_HINT: &str =
 pub(crate) fn cluster_manager(config: quoin_manager_shell::Config, logging: &Logging) -> Result<(), Failure> {
     let name = format!("manager-{}", config.id);
     check_ca(&config)?;
-    prepare("cluster-manager", &name, &config.data_dir, logging)?;
+    prepare("cluster-manager", &name, &config.data_dir, false, logging)?;
     let mut runtime = Builder::new_multi_thread();
     // One thread: two would wake each other for every message.
     runtime.worker_threads(1).thread_name("manager");
@@ -34,7 +35,7 @@ pub(crate) fn storage_node(
     config: quoin_storage_node_shell::Config,
     logging: &Logging,
 ) -> Result<(), Failure> {
-    prepare("storage-node", &config.name, &config.data_dir, logging)?;
+    prepare("storage-node", &config.name, &config.data_dir, false, logging)?;
     Urgency::Prompt.apply();
     run(Builder::new_current_thread(), async |stop| quoin_storage_node_shell::run(config, stop).await)
 }
@@ -44,7 +45,8 @@ pub(crate) fn gateway(config: quoin_gateway_shell::Config, logging: &Logging) ->
     let sockets = quoin_os::inherited::listening_sockets()
         .map_err(|error| Failure::io("take the sockets that the gateway was started with", &error))?;
     check_access_files(&config)?;
-    prepare("gateway", &config.id, &config.data_dir, logging)?;
+    let is_inside = |address: &ListenAddress| matches!(address, ListenAddress::Unix(path) if path.starts_with(&config.data_dir));
+    prepare("gateway", &config.id, &config.data_dir, config.listen.iter().any(is_inside), logging)?;
     if !config.iscsi.advertise.is_empty() && config.iscsi.access_file.is_none() {
         tracing::warn!("every iSCSI login is refused: there is no `iscsi_access_file`");
     }
@@ -189,13 +191,23 @@ pub(crate) fn warn(warning: Option<String>) {
 }
 
 /// Sets up logging, the protection for full memory, and the data directory.
-fn prepare(role: &str, name: &str, data_dir: &Path, logging: &Logging) -> Result<(), Failure> {
+fn prepare(
+    role: &str,
+    name: &str,
+    data_dir: &Path,
+    has_socket: bool,
+    logging: &Logging,
+) -> Result<(), Failure> {
     start_logging(role, name, logging)?;
     warn(become_flusher());
     std::fs::create_dir_all(data_dir).map_err(|error| {
         Failure::io(format_args!("create the data directory {}", data_dir.display()), &error)
             .hint("the user that runs this role must own `data_dir`")
-    })
+    })?;
+    // Some filesystems have no modes.
+    let open = make_private(data_dir, has_socket).err();
+    warn(open.map(|error| format!("other users may be able to read {}: {error}", data_dir.display())));
+    Ok(())
 }
 
 /// Runs a role to its end and logs how it ended.

@@ -16,7 +16,7 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::num::{NonZeroU32, NonZeroU64};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -72,7 +72,7 @@ impl OsDir {
 
     fn open_file(&self, name: &str, mode: OpenMode) -> io::Result<fs::File> {
         let mut options = fs::File::options();
-        options.read(true).write(true);
+        options.read(true).write(true).mode(0o600);
         match mode {
             OpenMode::Existing => {}
             OpenMode::CreateNew => {
