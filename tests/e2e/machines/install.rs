@@ -331,6 +331,10 @@ fn disks_and_machines_are_replaced_without_losing_data() {
     assert_refused(two, &replace, "may still be needed");
     two.sh(&format!("quoin disk replace {node}; {replace}")).ok();
     assert_whole(two);
+    // The node's name now stands for the new disk, which must not be given up for the old one's sake.
+    let old = format!("quoin disk add {}", two.disks()[0]);
+    assert_refused(two, &format!("{old} --reuse"), &format!("is a former disk of {node}"));
+    two.sh(&format!("{old} --erase --dry-run")).ok();
 
     assert_eq!(join(four, &token)["manager"], Value::Null);
     add_disk(four);

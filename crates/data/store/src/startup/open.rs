@@ -109,6 +109,16 @@ pub(crate) fn read_superblock(dir: &dyn Dir) -> Result<(Identity, DiskFormat), E
     superblock::decode(&block)
 }
 
+impl Identity {
+    /// The file of a disk that has its identity.
+    pub const FILE: &str = superblock::NAME;
+
+    /// Reads the content of that file; `None` if it is damaged.
+    pub fn of_file(content: &[u8]) -> Option<Self> {
+        superblock::decode(content).ok().map(|(identity, _)| identity)
+    }
+}
+
 impl Engine {
     /// Formats an empty directory as a disk. Everything else is durable before the superblock is written, which
     /// completes it.

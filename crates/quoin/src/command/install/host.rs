@@ -194,9 +194,14 @@ fn id_of_quoin(flag: &str) -> Result<u32, Failure> {
 
 /// Runs a program, also in a dry run, and returns what it prints.
 pub(crate) fn output_of(program: &str, arguments: &[&str]) -> Result<String, Failure> {
+    bytes_of(program, arguments).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Like [`output_of`], for output that is not text.
+pub(super) fn bytes_of(program: &str, arguments: &[&str]) -> Result<Vec<u8>, Failure> {
     let output = system(program).args(arguments).output().map_err(cannot("run", Path::new(program)))?;
     if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        return Ok(output.stdout);
     }
     let reason = String::from_utf8_lossy(&output.stderr);
     Err(Failure::failed(format!(

@@ -86,10 +86,29 @@ impl Facts<'_> {
         let cluster = |file: &IdentityFile| file.notes.trust.as_ref().map(|trust| trust.cluster_id.clone());
         match file.open()?.0 {
             Some(held) if cluster(&file) == membership::own_identity()?.as_ref().and_then(cluster) => {
-                self.own_node(&held.principal().name)
+                let node = self.own_node(&held.principal().name)?;
+                if self.has_other_disk(node) {
+                    return Err(Failure::failed(format!(
+                        "{path} is a former disk of {}, which has another now",
+                        node.name
+                    ))
+                    .hint("nothing needs its data: add it with --erase, or empty it if it is a directory"));
+                }
+                Ok(node)
             }
             _ => Err(Failure::failed(format!("{path} belongs to another cluster"))),
         }
+    }
+
+    /// A node keeps its name when its disk is replaced, and a new node can get the name of a removed one. A disk that was
+    /// replaced for its damage may not tell its id any more.
+    fn has_other_disk(&self, node: &Node) -> bool {
+        let is_other = |disk: &Disk| {
+            disk.is_added
+                && self.record.node(&disk.name) == node.name
+                && self.source.id.as_ref() != Some(&disk.source)
+        };
+        self.source.disk_id().map_or_else(|| self.record.disks.iter().any(is_other), |id| node.disk != id.0)
     }
 
     /// Checks that the source may become an empty disk, and returns the node that gets it, unless that is a new one.

@@ -2,12 +2,14 @@
 
 use super::mounts;
 use crate::command::install::CONFIG_DIR;
-use crate::command::install::host::output_of;
+use crate::command::install::host::{bytes_of, output_of};
 use crate::failure::Failure;
 use crate::files::{self, cannot};
 use crate::options::membership::IDENTITY_FILE;
 use quoin_attach::filesystem::{self, Content};
 use quoin_identity::IdentityFile;
+use quoin_store::Identity;
+use quoin_types::DiskId;
 use rustix::fs::{Mode, OFlags, major, minor};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -144,11 +146,22 @@ impl Source {
         if self.device.is_none() {
             return Ok(IdentityFile::load(&Path::new(&self.path).join(IDENTITY_FILE))?);
         }
+        Ok(IdentityFile::parse(&self.read_from_device(IDENTITY_FILE)?)?)
+    }
+
+    /// The id by which the managers know this disk, if it can be read.
+    pub(super) fn disk_id(&self) -> Option<DiskId> {
+        let content = match self.device {
+            Some(_) => self.read_from_device(Identity::FILE).ok()?,
+            None => fs::read(Path::new(&self.path).join(Identity::FILE)).ok()?,
+        };
+        Identity::of_file(&content).map(|identity| identity.disk)
+    }
+
+    fn read_from_device(&self, file: &str) -> Result<Vec<u8>, Failure> {
         // This mount writes nothing, is invisible to others, and ends with its process. Any directory will do for it.
-        let script =
-            format!("mount -o ro,norecovery \"$0\" {CONFIG_DIR} && cat {CONFIG_DIR}/{IDENTITY_FILE}");
-        let text = output_of("unshare", &["--mount", "sh", "-c", &script, &self.path])?;
-        Ok(IdentityFile::parse(text.as_bytes())?)
+        let script = format!("mount -o ro,norecovery \"$0\" {CONFIG_DIR} && cat {CONFIG_DIR}/{file}");
+        bytes_of("unshare", &["--mount", "sh", "-c", &script, &self.path])
     }
 
     /// Checks that this is what is mounted there, and not a clone with the same UUID.
