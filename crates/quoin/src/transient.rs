@@ -25,6 +25,23 @@ fn without_links(path: &Path) -> Option<PathBuf> {
     Some(real.components().collect())
 }
 
+/// Why data may be gone after a reboot.
+pub(crate) struct Risk {
+    pub(crate) text: String,
+    /// If not, the operator may have seen to it.
+    pub(crate) is_certain: bool,
+}
+
+impl Risk {
+    fn certain(text: String) -> Option<Self> {
+        Some(Self { text, is_certain: true })
+    }
+
+    fn after(self, words: &str) -> Self {
+        Self { text: format!("{words} {}", self.text), ..self }
+    }
+}
+
 /// What is known about this machine's storage.
 pub(crate) struct System {
     mounts: Table,
@@ -42,8 +59,8 @@ impl System {
         }
     }
 
-    /// A warning, if data at this path is at risk. A directory need not exist yet.
-    pub(crate) fn warning(&self, path: &Path) -> Option<String> {
+    /// Whether data at this path is at risk. A directory need not exist yet.
+    pub(crate) fn risk(&self, path: &Path) -> Option<Risk> {
         let real = without_links(path)?;
         let why = match real.metadata() {
             Ok(found) if found.file_type().is_block_device() => {
@@ -52,35 +69,41 @@ impl System {
             }
             _ => self.of_file(&real, 0),
         };
-        Some(format!("the data in {} may be lost, because it is {}", path.display(), why?))
+        Some(why?.after(&format!("the data in {} may be lost, because it is", path.display())))
     }
 
-    pub(crate) fn warning_of_data_dir(&self, dir: &Path) -> Option<String> {
-        self.warning(dir).map(|warning| format!("option `data_dir`: {warning}"))
+    pub(crate) fn risk_of_data_dir(&self, dir: &Path) -> Option<Risk> {
+        self.risk(dir).map(|risk| risk.after("option `data_dir`:"))
     }
 
-    /// What a role logs at its start. Without a file of settings that lasts, it belongs to a trial or a test.
-    pub(crate) fn warning_at_start(&self, data_dir: &Path, settings: Option<&Path>) -> Option<String> {
-        settings.filter(|file| self.warning(file).is_none()).and_then(|_| self.warning_of_data_dir(data_dir))
+    /// What a role reports at its start. Without a file of settings that lasts, it belongs to a trial or a test.
+    pub(crate) fn risk_at_start(&self, data_dir: &Path, settings: Option<&Path>) -> Option<Risk> {
+        settings.filter(|file| self.risk(file).is_none()).and_then(|_| self.risk_of_data_dir(data_dir))
     }
 
     /// This reason, and those below, continue "it is".
-    fn of_file(&self, path: &Path, depth: u8) -> Option<String> {
+    fn of_file(&self, path: &Path, depth: u8) -> Option<Risk> {
         let paths = [Some(path.to_owned()), self.mounts.origin(path)];
         let has_it = |dir: &&&str| paths.iter().flatten().any(|path| path.starts_with(dir));
         if let Some(dir) = TEMPORARY.iter().find(has_it) {
-            return Some(format!("in {dir}, where the system deletes files at boot or when they are old"));
+            return Risk::certain(format!(
+                "in {dir}, where the system deletes files at boot or when they are old"
+            ));
         }
         let mount = self.mounts.below(path)?;
         match mount.filesystem.as_str() {
-            kind if IN_MEMORY.contains(&kind) => Some(format!("on {kind}, which exists only in memory")),
-            "overlay" => Some("on an overlay, which ends with its container or live system".to_owned()),
+            kind if IN_MEMORY.contains(&kind) => {
+                Risk::certain(format!("on {kind}, which exists only in memory"))
+            }
+            "overlay" => {
+                Risk::certain("on an overlay, which ends with its container or live system".to_owned())
+            }
             _ => self.of_device(&self.devices.join(mount.number()), depth),
         }
     }
 
     /// `device` leads to its directory in sysfs.
-    fn of_device(&self, device: &Path, depth: u8) -> Option<String> {
+    fn of_device(&self, device: &Path, depth: u8) -> Option<Risk> {
         let mut device = device.canonicalize().ok().filter(|_| depth < DEPTH_MAX)?;
         if device.join("partition").exists() {
             device.pop();
@@ -89,12 +112,12 @@ impl System {
         let attribute =
             |file: &str| fs::read_to_string(device.join(file)).unwrap_or_default().trim().to_owned();
         if attribute("backend").parse::<Backend>().is_ok() || attribute("device/vendor") == "QUOIN" {
-            return Some(format!(
+            return Risk::certain(format!(
                 "on {name}, a volume of Quoin, which cannot come back before its own cluster"
             ));
         }
         match name.trim_end_matches(|character: char| character.is_ascii_digit()) {
-            "zram" | "ram" => Some(format!("on {name}, which exists only in memory")),
+            "zram" | "ram" => Risk::certain(format!("on {name}, which exists only in memory")),
             "loop" => self.of_loop(name, &attribute("loop/backing_file"), depth),
             // LVM, RAID and encryption list their parts.
             _ => {
@@ -104,16 +127,17 @@ impl System {
         }
     }
 
-    fn of_loop(&self, name: &str, file: &str, depth: u8) -> Option<String> {
+    fn of_loop(&self, name: &str, file: &str, depth: u8) -> Option<Risk> {
         if file.ends_with(" (deleted)") {
-            return Some(format!("on {name}, whose file has been deleted"));
+            return Risk::certain(format!("on {name}, whose file has been deleted"));
         }
         if let Some(why) = self.of_file(Path::new(file), depth + 1) {
-            return Some(format!("on {name}, whose file {file} is {why}"));
+            // The path may be that of another mount namespace.
+            let is_certain = why.is_certain && Path::new(file).exists();
+            return Some(Risk { is_certain, ..why.after(&format!("on {name}, whose file {file} is")) });
         }
-        let is_listed = self.fstab.iter().any(|entry| entry.source == file);
-        (!is_listed)
-            .then(|| format!("on {name}, a loop device that no boot sets up again unless you arrange that"))
+        let text = format!("on {name}, a loop device that no boot sets up again unless you arrange that");
+        self.fstab.iter().all(|entry| entry.source != file).then_some(Risk { text, is_certain: false })
     }
 }
 
@@ -164,7 +188,9 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_reason(subject: &str, found: Option<&str>, expected: Option<&str>) {
+    fn assert_reason(subject: &str, found: Option<Risk>, expected: Option<&str>) {
+        let found = found.map(|risk| risk.text);
+        let found = found.as_deref();
         let agrees =
             found.zip(expected).map_or(found == expected, |(found, expected)| found.contains(expected));
         assert!(agrees, "{subject}: {found:?}");
@@ -188,7 +214,7 @@ mod tests {
             ("/mnt/loop/disk", Some("on loop0")),
             ("/mnt/circle/disk", Some("on loop9")),
         ] {
-            assert_reason(path, system.of_file(Path::new(path), 0).as_deref(), expected);
+            assert_reason(path, system.of_file(Path::new(path), 0), expected);
         }
     }
 
@@ -209,8 +235,18 @@ mod tests {
             ("7:2", Some("/var/tmp/disk.img is in /var/tmp,")),
             ("7:3", Some("deleted")),
         ] {
-            assert_reason(number, system.of_device(&dir.path().join(number), 0).as_deref(), expected);
+            assert_reason(number, system.of_device(&dir.path().join(number), 0), expected);
         }
+    }
+
+    #[test]
+    fn a_loop_device_is_only_certain_to_lose_a_file_that_is_seen_in_such_a_place() {
+        let (dir, file) =
+            (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new_in("/dev/shm").unwrap());
+        let system = system(dir.path());
+        let is_certain = |file: &str| system.of_loop("loop0", file, 0).unwrap().is_certain;
+        assert!(is_certain(file.path().to_str().unwrap()));
+        assert!(!is_certain("/srv/disk.img") && !is_certain("/tmp/of/another/namespace"));
     }
 
     #[test]
@@ -218,7 +254,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let system = system(dir.path());
         let logs = |data_dir, settings: Option<&str>| {
-            system.warning_at_start(Path::new(data_dir), settings.map(Path::new)).is_some()
+            system.risk_at_start(Path::new(data_dir), settings.map(Path::new)).is_some()
         };
         assert!(logs("/tmp/disk", Some("/etc/quoin/role.toml")));
         assert!(!logs("/srv/disk", Some("/etc/quoin/role.toml")));
@@ -234,7 +270,7 @@ mod tests {
     fn a_link_is_followed_even_to_a_directory_that_is_still_missing() {
         let dir = tempfile::tempdir().unwrap();
         symlink("/dev/shm", dir.path().join("link")).unwrap();
-        let said = system(dir.path()).warning(&dir.path().join("link/not/yet"));
-        assert_reason("link", said.as_deref(), Some("link/not/yet may be lost, because it is in /dev/shm,"));
+        let said = system(dir.path()).risk(&dir.path().join("link/not/yet"));
+        assert_reason("link", said, Some("link/not/yet may be lost, because it is in /dev/shm,"));
     }
 }

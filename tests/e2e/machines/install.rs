@@ -304,18 +304,19 @@ fn no_data_is_erased_by_accident() {
 
     assert_refused(one, "quoin disk add /etc --erase", "not empty");
     assert_refused(one, "mkdir /run/disk; quoin disk add /run/disk", "tmpfs");
-    let said =
-        one.sh("mkdir /var/tmp/disk; ln -s /var/tmp/disk /srv/link; quoin disk add /srv/link --dry-run").ok();
-    assert!(said.stderr.contains("warning: the data in /var/tmp/disk may be lost"), "{}", said.stderr);
-    let warnings = &json_of(one, "disk add /srv/link --dry-run")["warnings"];
+    one.sh("mkdir /var/tmp/disk; ln -s /var/tmp/disk /srv/link").ok();
+    assert_refused(one, "quoin disk add /srv/link", "the data in /var/tmp/disk may be lost");
+    let warnings = &json_of(one, "disk add /srv/link --trial --dry-run")["warnings"];
     assert!(warnings[0].as_str().is_some_and(|warning| warning.contains("in /var/tmp,")), "{warnings}");
+    // The root of a container is an overlay.
     one.sh("mkdir -p '/srv/my disk'").ok();
     assert_eq!(
-        json_of(one, "disk add '/srv/my disk' --capacity 1GiB")["address"],
+        json_of(one, "disk add '/srv/my disk' --capacity 1GiB --trial")["address"],
         format!("{}:7412", one.address())
     );
     one.reboot();
     one.until("curl -f http://127.0.0.1:7411/readyz && curl -f http://127.0.0.1:7413/readyz");
+    one.until("quoin status | grep 'storage node host-1-mydisk is only for a trial'");
 }
 
 #[test]

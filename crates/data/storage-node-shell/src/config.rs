@@ -34,6 +34,8 @@ pub struct Config {
     pub machine: Option<String>,
     /// How much of the disk may be used; `None` for the filesystem's free space at the first start.
     pub capacity_bytes: Option<u64>,
+    /// Whether `data_dir` is in a place that does not last. The managers are told.
+    pub is_trial: bool,
     /// The size of one journal file.
     pub journal_file_bytes: u64,
     /// The number of journal files.

@@ -204,6 +204,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     tokio::task::spawn_local(manager::run(
         shell.clone(),
         config.heartbeat_interval,
+        config.is_trial,
         started.cataloguer,
         room,
     ));

@@ -26,10 +26,16 @@ const TRY_AGAIN: Duration = Duration::from_millis(200);
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 
 /// Talks to the cluster managers until the node stops.
-pub(super) async fn run(shell: Rc<Shell>, heartbeat_interval: Duration, cataloguer: Cataloguer, room: Room) {
+pub(super) async fn run(
+    shell: Rc<Shell>,
+    heartbeat_interval: Duration,
+    is_trial: bool,
+    cataloguer: Cataloguer,
+    room: Room,
+) {
     let all = async {
         tokio::join!(
-            heartbeats(&shell, heartbeat_interval, &room),
+            heartbeats(&shell, heartbeat_interval, is_trial, &room),
             watch(&shell, &cataloguer),
             report(&shell, &cataloguer)
         )
@@ -42,11 +48,12 @@ fn with_agent<T>(shell: &Shell, build: impl FnOnce(&mut Agent, &Node) -> T) -> O
     shell.node.borrow().as_ref().map(|node| build(&mut shell.agent.borrow_mut(), node))
 }
 
-async fn heartbeats(shell: &Shell, interval: Duration, room: &Room) {
+async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Room) {
     let mut alarm = Alarm::new();
     let refusals = LogLimit::<1>::default();
     while let Some(mut request) = with_agent(shell, |agent, node| agent.heartbeat(node, clock::now())) {
         request.unix_ms = clock::unix_ms();
+        request.trial = is_trial;
         let held_bytes = with_agent(shell, |_, node| node.engine().promisable() * EXTENT_BYTES).unwrap_or(0);
         request.filesystem = room.borrow().clone().map(|room| FilesystemRoom { held_bytes, ..room });
         let call =

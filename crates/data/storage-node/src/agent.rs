@@ -123,8 +123,9 @@ impl Agent {
             number: self.heartbeats,
             space: self.space.next(node, self.heartbeats),
             leaving: false,
-            // The shell has the wall clock and the filesystem.
+            // The shell has the wall clock, and knows the filesystem.
             unix_ms: 0,
+            trial: false,
             filesystem: None,
             machine: self.registration.machine.clone(),
             host: self.registration.host.clone(),

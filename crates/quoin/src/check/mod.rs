@@ -25,6 +25,9 @@ pub(crate) trait Check {
     fn data_dir(&self) -> Option<&Path> {
         None
     }
+
+    /// Notes that a reboot is going to erase that directory.
+    fn note_trial(&mut self) {}
 }
 
 /// `load` returns the configuration, of which `file` is a part, and the text to print if it is good.
@@ -48,10 +51,8 @@ pub(crate) fn run<C: Check>(
         }
     }
     let (config, text) = load()?;
-    if let Some(warning) =
-        config.data_dir().and_then(|dir| transient::System::read().warning_of_data_dir(dir))
-    {
-        warn(warning);
+    if let Some(risk) = config.data_dir().and_then(|dir| transient::System::read().risk_of_data_dir(dir)) {
+        warn(risk.text);
     }
     config.check(&Machine::new(provided)).map_err(|failure| Failure { kind: Kind::BadUsage, ..failure })?;
     view::print(&text).map(drop)

@@ -35,6 +35,10 @@ impl Check for quoin_manager_shell::Config {
 }
 
 impl Check for quoin_storage_node_shell::Config {
+    fn note_trial(&mut self) {
+        self.is_trial = true;
+    }
+
     fn data_dir(&self) -> Option<&Path> {
         Some(&self.data_dir)
     }

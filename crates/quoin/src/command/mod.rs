@@ -70,9 +70,14 @@ pub(crate) fn run_role<O: Options<Merged: Settings<Config: Check>> + Args>(
         });
     }
     let settings = args.load(matches)?;
-    let (config, mut logging) = settings.resolve()?;
-    if let Some(dir) = config.data_dir() {
-        logging.warnings.extend(transient::System::read().warning_at_start(dir, file.as_deref()));
+    let (mut config, mut logging) = settings.resolve()?;
+    if let Some(risk) =
+        config.data_dir().and_then(|dir| transient::System::read().risk_at_start(dir, file.as_deref()))
+    {
+        if risk.is_certain {
+            config.note_trial();
+        }
+        logging.warnings.push(risk.text);
     }
     quoin_service::support::set_settings(only_harmless(&settings.to_string()));
     run(config, &logging)

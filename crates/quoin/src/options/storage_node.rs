@@ -49,6 +49,8 @@ options! { StorageNodeOptions, StorageNodeSettings {
     machine: MachineName = "QUOIN_MACHINE", "NAME";
     /// How much of the disk may be used [default: most of what is free on its filesystem at the first start]
     capacity: Size = "QUOIN_CAPACITY", "SIZE";
+    /// Whether `data_dir` is in a place that does not last, so that the status keeps saying so
+    trial: bool = "QUOIN_TRIAL", "BOOL", default "false";
     /// The size of one journal file
     journal_file_size: Size = "QUOIN_JOURNAL_FILE_SIZE", "SIZE", default "64MiB";
     /// How many journal files there are
@@ -106,6 +108,7 @@ impl Settings for StorageNodeSettings {
                 Some(_) => Some(self.capacity.get_if(is_capacity, "a disk holds at least 64MiB")?.0),
                 None => None,
             },
+            is_trial: self.trial.get()?,
             journal_file_bytes: self
                 .journal_file_size
                 .get_if(is_journal_file, "a journal file has 4MiB to 16GiB")?

@@ -42,6 +42,8 @@ pub(crate) struct NodeReport {
     pub(crate) unbacked_bytes: u64,
     /// The disk cannot keep up with what is written to it.
     pub(crate) disk_is_slow: bool,
+    /// Its data is in a place that a reboot may erase.
+    pub(crate) is_trial: bool,
     /// How many replicas it can hold.
     pub(crate) replica_limit: Option<ReplicaLimit>,
     /// How long its oldest request to the disk has gone unanswered.

@@ -43,6 +43,19 @@ pub(super) fn failing(view: &View<'_>, node: &Node) -> Option<Problem> {
     Some((Rank::Endangered, remark))
 }
 
+/// A disk that is not going to last. It works until then, so the cluster stays healthy, and a trial can go on.
+pub(super) fn trial(view: &View<'_>, node: &Node) -> Option<Problem> {
+    view.live.node_report(node).filter(|report| report.is_trial)?;
+    let name = &node.name;
+    let fact = format!(
+        "storage node {name} is only for a trial, because a reboot may erase its data; add a real disk, and "
+    );
+    Some((
+        Rank::Notable,
+        Remark::suggest(&fact, &format!("quoin node drain {name}"), " moves its copies there"),
+    ))
+}
+
 /// Whether a drain looks promising. If the planner finds no place after all, the drain says why.
 fn has_spare(view: &View<'_>, node: &Node) -> bool {
     let nodes = view.state.nodes();

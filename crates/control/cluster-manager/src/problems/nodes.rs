@@ -65,6 +65,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
         v1::NodeHealth::Online | v1::NodeHealth::Unspecified => {}
     }
     found.extend(disks::failing(view, node));
+    found.extend(disks::trial(view, node));
     found.extend(disks::damage(message).map(|text| (Rank::Endangered, text.into())));
     if !message.filesystem_full && view.live.node_report(node).is_some_and(NodeReport::is_full) {
         found.push((

@@ -44,6 +44,7 @@ fn node_config(dir: &Path, manager: SocketAddr) -> Config {
         busy_poll: Duration::ZERO,
         heartbeat_interval: HEARTBEAT,
         shutdown_wait: Duration::ZERO,
+        is_trial: false,
     }
 }
 

@@ -84,6 +84,9 @@ pub(super) struct Disk {
     pub(super) capacity_bytes: Option<u64>,
     /// The pool that its node's file gets at first; absent for the default one.
     pub(super) pool: Option<String>,
+    /// Whether it is in a place that does not last.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_trial: bool,
     /// The device that is being formatted. Once this is gone, the disk is never formatted again.
     pub(super) formatting: Option<String>,
     /// Whether its node has registered.

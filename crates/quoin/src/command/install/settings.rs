@@ -78,6 +78,7 @@ pub(super) fn node(record: &Record, disk: &Disk, managers: &Managers) -> String 
     let mut lines = member(&record.node(&disk.name), managers);
     lines.push(("data_dir", path(&service.data_dir())));
     lines.extend(disk.capacity_bytes.map(|bytes| ("capacity", size(bytes))));
+    lines.extend(disk.is_trial.then(|| ("trial", Value::from(true))));
     lines.extend(disk.pool.as_deref().map(|pool| ("pool", Value::from(pool))));
     lines.extend(record.zone.as_deref().map(|zone| ("zone", Value::from(zone))));
     lines.extend(server(record, disk.port));

@@ -245,6 +245,7 @@ pub(crate) fn heartbeat(
             filesystem: request.filesystem.clone(),
             unbacked_bytes: 0,
             disk_is_slow: request.disk_is_slow,
+            is_trial: request.trial,
             replica_limit: request.replica_limit.clone(),
             disk_stuck: Duration::from_millis(request.disk_stuck_ms),
             reads_fail: request.reads_fail_ms.map(Duration::from_millis),

@@ -33,6 +33,8 @@ use std::path::{Path, PathBuf};
 
 const TRANSIENT_HINT: &str = "that is enough for a trial; for real data, add a disk or a directory such as /srv/disk, \
                               and take this one out with `quoin disk remove`";
+const TRIAL_HINT: &str =
+    "use a disk, or a directory such as /srv/disk; if you are only trying Quoin out, add --trial";
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
@@ -57,6 +59,9 @@ pub(crate) struct AddArgs {
     /// Keep it for the volumes that ask for this pool [default: the pool that its node has, or `default`]
     #[arg(long, value_name = "NAME")]
     pool: Option<PoolName>,
+    /// Accept a place that a reboot may erase, such as /tmp. `quoin status` keeps saying so
+    #[arg(long)]
+    trial: bool,
     #[command(flatten)]
     steps: StepArgs,
 }
@@ -90,7 +95,16 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
         None => pool::present(&disk, node)?,
     };
     disk.pool = (pool != pools::DEFAULT).then(|| pool.clone());
-    let warning = transient::System::read().warning(Path::new(&source.path));
+    let risk = transient::System::read().risk(Path::new(&source.path));
+    if !disk.is_added {
+        disk.is_trial = match &risk {
+            Some(risk) if risk.is_certain && !args.trial => {
+                return Err(Failure::failed(&risk.text).hint(TRIAL_HINT));
+            }
+            risk => risk.is_some() && args.trial,
+        };
+    }
+    let warning = risk.map(|risk| risk.text);
     host.warn(warning.as_slice(), TRANSIENT_HINT);
     let rotating =
         pool::warn_of_rotation(&source, &pool, &record, &found.nodes).filter(|_| args.pool.is_none());
@@ -100,7 +114,7 @@ pub(crate) async fn add(args: AddArgs, common: &ClientArgs) -> Result<(), Failur
     membership::admit(&host, &record, &service, &Principal::new(Role::StorageNode, &name)).await?;
     roles::update_managers(&host, &found.managers)?;
     if args.pool.is_some() {
-        let is_changed = change_setting(&host, &service, "pool", disk.pool.as_deref())?;
+        let is_changed = change_setting(&host, &service, "pool", disk.pool.as_deref().map(Into::into))?;
         if is_changed || node.is_some_and(|node| node.pool() != pool) {
             host.run("systemctl", &["stop", &service.unit()])?;
         }
@@ -162,25 +176,31 @@ fn retire(host: &Host, former: &Disk, next: &Disk) -> Result<(), Failure> {
     service.disable(host)?;
     mounts::remove(host, former)?;
     if former.name != next.name {
-        host.delete(&service.file())?;
-    } else if former.capacity_bytes != next.capacity_bytes {
+        return host.delete(&service.file());
+    }
+    if former.capacity_bytes != next.capacity_bytes {
         change_setting(
             host,
             &service,
             "capacity",
-            next.capacity_bytes.map(|bytes| bytes.to_string()).as_deref(),
+            next.capacity_bytes.map(|bytes| bytes.to_string().into()),
         )?;
     }
-    Ok(())
+    change_setting(host, &service, "trial", next.is_trial.then(|| true.into())).map(drop)
 }
 
 /// Sets or removes one setting, if the node has a file. Returns whether that is a change.
-fn change_setting(host: &Host, service: &Service, key: &str, value: Option<&str>) -> Result<bool, Failure> {
+fn change_setting(
+    host: &Host,
+    service: &Service,
+    key: &str,
+    value: Option<toml::Value>,
+) -> Result<bool, Failure> {
     let path = service.file();
     let Some(former) = files::read(&path)? else { return Ok(false) };
     let is_other = |line: &&str| settings::get(line, key).is_none();
     let text = match value {
-        Some(value) => settings::put(&former, key, &value.into()),
+        Some(value) => settings::put(&former, key, &value),
         None => former.split_inclusive('\n').filter(is_other).collect(),
     };
     if text != former && host.step(format!("update `{key}` in {}", path.display())) {
