@@ -92,7 +92,7 @@ impl Facts<'_> {
                         "{path} is a former disk of {}, which has another now",
                         node.name
                     ))
-                    .hint("nothing needs its data: add it with --erase, or empty it if it is a directory"));
+                    .hint("once `quoin status` is healthy, add it with --erase, or empty it if it is a directory"));
                 }
                 Ok(node)
             }
