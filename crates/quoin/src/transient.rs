@@ -48,6 +48,7 @@ pub(crate) struct System {
     fstab: Vec<Entry>,
     /// The kernel's directory with a link to each block device, by its number.
     devices: PathBuf,
+    is_container: bool,
 }
 
 impl System {
@@ -56,6 +57,7 @@ impl System {
             mounts: Table::read(Path::new("/proc/self/mountinfo")).unwrap_or_else(|_| Table::parse("")),
             fstab: fstab::entries().unwrap_or_default(),
             devices: "/sys/dev/block".into(),
+            is_container: Path::new("/run/systemd/container").exists(),
         }
     }
 
@@ -95,9 +97,11 @@ impl System {
             kind if IN_MEMORY.contains(&kind) => {
                 Risk::certain(format!("on {kind}, which exists only in memory"))
             }
-            "overlay" => {
-                Risk::certain("on an overlay, which ends with its container or live system".to_owned())
-            }
+            // A container keeps its overlay until it is deleted.
+            "overlay" => Some(Risk {
+                text: "on an overlay, which ends with its container or live system".to_owned(),
+                is_certain: !self.is_container,
+            }),
             _ => self.of_device(&self.devices.join(mount.number()), depth),
         }
     }
@@ -184,6 +188,7 @@ mod tests {
             mounts: Table::parse(MOUNTS),
             fstab: quoin_input::fstab::parse(fstab),
             devices: dir.to_owned(),
+            is_container: false,
         }
     }
 
@@ -247,6 +252,15 @@ mod tests {
         let is_certain = |file: &str| system.of_loop("loop0", file, 0).unwrap().is_certain;
         assert!(is_certain(file.path().to_str().unwrap()));
         assert!(!is_certain("/srv/disk.img") && !is_certain("/tmp/of/another/namespace"));
+    }
+
+    #[test]
+    fn a_reboot_erases_the_overlay_of_a_live_system_but_not_that_of_a_container() {
+        let dir = tempfile::tempdir().unwrap();
+        let is_certain =
+            |system: &System| system.of_file(Path::new("/mnt/layers/disk"), 0).unwrap().is_certain;
+        let live = system(dir.path());
+        assert!(is_certain(&live) && !is_certain(&System { is_container: true, ..live }));
     }
 
     #[test]

@@ -308,7 +308,7 @@ fn no_data_is_erased_by_accident() {
     assert_refused(one, "quoin disk add /srv/link", "the data in /var/tmp/disk may be lost");
     let warnings = &json_of(one, "disk add /srv/link --trial --dry-run")["warnings"];
     assert!(warnings[0].as_str().is_some_and(|warning| warning.contains("in /var/tmp,")), "{warnings}");
-    // The root of a container is an overlay.
+    // The root of a container is an overlay, which is good for a trial and outlasts the reboot.
     one.sh("mkdir -p '/srv/my disk'").ok();
     assert_eq!(
         json_of(one, "disk add '/srv/my disk' --capacity 1GiB --trial")["address"],
