@@ -28,7 +28,7 @@ fn expired_snapshots_of_a_full_volume_are_deleted_until_there_is_room_and_no_fur
     // No gateway is online, so no new snapshot is taken, and none is deleted for one.
     leader.live.set_surroundings(Surroundings { unix_ms: 3_600_000, ..leader.live.surroundings() });
     for second in 101..110 {
-        advance(&mut leader.live, second);
+        advance(&mut leader.live, second).tidy(&leader.state);
         for command in duty.run(leader.duties.view(&leader.state, &leader.live)) {
             leader.apply(&command);
         }
