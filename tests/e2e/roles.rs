@@ -1,7 +1,6 @@
 //! Runs each role by itself, as systemd or Kubernetes do.
 
 use crate::PATIENCE;
-use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Cluster, Dev, Nbd, Roles, http, processes, quoin, run, until};
 use std::fs;
@@ -132,7 +131,9 @@ fn every_role_closes_its_data_directory_to_other_users() {
         let dir = &dev.dir().join("data").join(role);
         assert_eq!(mode(dir), 0o700, "{role}");
         fs::set_permissions(dir, fs::Permissions::from_mode(0o775)).unwrap();
-        dev.replace(role, Signal::TERM);
+        for action in ["stop", "start"] {
+            dev.control(action, role).ok();
+        }
         until("the directory to be closed", PATIENCE, || match mode(dir) {
             0o700 => Ok(()),
             other => Err(format!("{role}: {other:o}")),
