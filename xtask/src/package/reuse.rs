@@ -1,8 +1,8 @@
 //! Keeps the tests' packages from one run to the next, as long as they would come out the same.
 
 use super::{Build, Program, tree};
-use crate::lint;
 use crate::workspace::{self, at};
+use crate::{lint, tools};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -15,13 +15,19 @@ pub(crate) fn provide_for_tests() -> Result<(), String> {
     let mut inputs = Vec::from(tree::DOCUMENTS.map(|name| workspace::root().join(name)));
     inputs.push(Program::build(Build::Debug)?.file);
     inputs.push(std::env::current_exe().map_err(|error| format!("xtask cannot find itself: {error}"))?);
-    let (stamp, inputs) = (super::dir().join(STAMP), describe(&inputs)?);
+    let (stamp, inputs) = (super::dir().join(STAMP), describe(&inputs)? + &formats(tools::is_installed));
     if workspace::read(&stamp).is_ok_and(|former| former == inputs) {
         println!("the packages are up to date");
         return Ok(());
     }
     super::run(Build::Debug)?;
     workspace::write(&stamp, inputs)
+}
+
+/// A line for each kind of package that can be built. A later group may install the tool for another, and need that.
+fn formats(is_installed: impl Fn(&str) -> bool) -> String {
+    let possible = super::FORMATS.into_iter().filter(|(_, tool, _)| is_installed(tool));
+    possible.map(|(package, ..)| [package, "\n"].concat()).collect()
 }
 
 /// A line for each of these files and those below these directories, which changes with the file.
@@ -46,6 +52,11 @@ fn describe(paths: &[PathBuf]) -> Result<String, String> {
 mod tests {
     use super::*;
     use std::time::SystemTime;
+
+    #[test]
+    fn the_packages_are_out_of_date_once_another_kind_can_be_built() {
+        assert_ne!(formats(|tool| tool != "rpmbuild"), formats(|_| true));
+    }
 
     #[test]
     fn the_description_changes_when_a_file_is_added_written_or_removed() {
