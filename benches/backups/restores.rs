@@ -53,5 +53,5 @@ fn until_read(dev: &Dev, site: &Site<'_>, volume: &str, offset: u64) -> Duration
 }
 
 pub(crate) fn delete(dev: &Dev) {
-    dev.quoin(&["volume", "delete", RESTORED, "--force"]).ok();
+    dev.quoin(&["volume", "delete", RESTORED, "--now", "--force"]).ok();
 }

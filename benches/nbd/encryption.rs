@@ -19,7 +19,7 @@ pub(crate) fn measure(options: &Options, dev: &Dev) {
     servers[1].write_back();
     come_to_rest(&dev.dir());
     print(options, &servers, ["plain", "encrypted"]);
-    dev.quoin(&["volume", "delete", VOLUME, "--yes", "--force"]).ok();
+    dev.quoin(&["volume", "delete", VOLUME, "--now", "--force"]).ok();
     come_to_rest(&dev.dir());
 }
 

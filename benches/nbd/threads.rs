@@ -66,7 +66,7 @@ pub(crate) fn measure(options: &Options, dev: &Dev) {
         );
     }
     dev.restart_with(GATEWAY, "threads_max", None);
-    dev.quoin(&["volume", "delete", SECOND_VOLUME, "--yes", "--force"]).ok();
+    dev.quoin(&["volume", "delete", SECOND_VOLUME, "--now", "--force"]).ok();
     come_to_rest(&dev.dir());
 }
 

@@ -84,7 +84,7 @@ fn life(size_mib: u64) -> Vec<Cost> {
     site.step("a verify", |dev| command(dev, &["volume", "verify", VOLUME]));
     site.step("a backup", |dev| command(dev, &["backup", "create", VOLUME, "whole"]));
     let delete = |dev: &Dev, volume| {
-        command(dev, &["volume", "delete", volume, "--yes"]);
+        command(dev, &["volume", "delete", volume, "--now"]);
         until_unused(dev);
         until_shrunk(&disks, empty_disks + REMAINDER_BYTES);
     };

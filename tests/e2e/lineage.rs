@@ -34,7 +34,7 @@ fn a_rollback_asks_first_and_says_how_to_undo_it_and_a_deleted_source_says_who_n
     quoin(&dev, &format!("{undo} --yes")).ok();
     assert_eq!(first_byte(&dev, "vol1"), 2);
 
-    let deleted = quoin(&dev, "volume delete vol1 --yes").ok().stdout;
+    let deleted = quoin(&dev, "volume delete vol1 --now").ok().stdout;
     assert_eq!(deleted, "deleted vol1; it is retained as vol1~1 for volume test\n");
     assert!(dev.try_nbd("vol1~1").is_err());
     assert_eq!(first_byte(&dev, "test"), 2);

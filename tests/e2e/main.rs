@@ -10,6 +10,7 @@ mod admission;
 mod api;
 mod attach;
 mod backups;
+mod bin;
 mod block_status;
 mod checked_load;
 mod clients;

@@ -67,7 +67,7 @@ fn a_clone_stays_intact_when_its_source_is_deleted_and_all_copies_move() {
     dev.replace("gateway-1", Signal::KILL);
     assert_contains(&dev, "test", &expected);
 
-    dev.quoin(&["volume", "delete", "vol1", "--yes", "--force"]).ok();
+    dev.quoin(&["volume", "delete", "vol1", "--now", "--force"]).ok();
     for node in ["node-1", "node-2", "node-3"] {
         dev.quoin(&["node", "drain", node]).ok();
         dev.quoin(&["node", "uncordon", node]).ok();

@@ -5,6 +5,7 @@ use crate::rack::{NODES, Rack};
 use crate::site::{Site, find, list, text};
 use crate::timeline::require;
 use quoin_e2e::{Cluster, files};
+use serde_json::Value;
 use std::collections::BTreeSet;
 
 pub(crate) fn run(rack: &Rack, site: &Site) -> Outcome {
@@ -16,6 +17,14 @@ pub(crate) fn run(rack: &Rack, site: &Site) -> Outcome {
         for volume in list(&site.watch("volume list", Ok)?["volumes"]) {
             site.delete(text(&volume["name"]), "--force")?;
         }
+    }
+    for volume in
+        list(&site.watch("volume list --all", Ok)?["volumes"]).iter().filter(|one| !one["bin"].is_null())
+    {
+        let name = text(&volume["name"]);
+        let has_left =
+            |all: &Value| list(&all["volumes"]).iter().all(|one| one["name"] != name || one["bin"].is_null());
+        site.ensure(&format!("volume delete {name} --now"), "volume list --all", has_left)?;
     }
     until_empty(site, "volume list --all", "volumes")?;
     empty_repository(rack, site)?;

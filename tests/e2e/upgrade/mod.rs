@@ -100,6 +100,7 @@ fn a_secure_cluster_is_upgraded_under_load_with_the_managers_first() {
     roles.quoin(&["volume", "create", "mixed", "--size", "100GiB", "--copies", "2"]).ok();
     roles.quoin(&["snapshot", "create", "db", "mixed"]).ok();
     let placed = places(roles, old, "mixed");
+    assert!(roles.quoin(&["volume", "delete", "mixed"]).code(1).stderr.contains("This deletion is final"));
 
     manager(roles, 2, old);
     let_lead(roles, [new, old, old], old);
@@ -202,10 +203,19 @@ fn managers_work_with_gateways_and_storage_nodes_of_the_last_release() {
     until_metric_is(&roles, "node-4", "disk_format", 5.0);
     json_of(&roles, Version::Released, &["status", "--wait"]);
     change_an_attached_volume(&roles, gateway);
+
+    // The release's gateway is its steward in the bin, and must not trim it.
+    until("a steward to have checked the volume", PATIENCE, || {
+        let shown = roles.try_json(&["volume", "list", "--all"])?["volumes"][1].clone();
+        let is_checked = shown["attachment"].is_null() && !shown["bin"].is_null();
+        if is_checked { Ok(()) } else { Err(shown.to_string()) }
+    });
+    roles.quoin(&["volume", "undelete", "used"]).ok();
+    assert!(Nbd::open(gateway, "used").unwrap().read(0, 4096).unwrap() == [1; 4096]);
 }
 
 #[test]
-fn a_cluster_that_this_version_has_founded_goes_back_to_the_last_release() {
+fn the_nodes_and_gateways_of_a_cluster_that_this_version_has_founded_go_back_to_the_last_release() {
     let old = Version::Released;
     let mut roles = Roles::setup().managers(3).start();
     let gateway = start_gateway_with_key(&mut roles);
@@ -217,7 +227,6 @@ fn a_cluster_that_this_version_has_founded_goes_back_to_the_last_release() {
         roles.until_healthy();
         load.until_more(200, PATIENCE);
     }
-    (1..=3).for_each(|number| manager(&mut roles, number, old));
     let work = load.stop();
     assert_eq!(work.errors, Vec::<String>::new());
     restart(&mut roles, "gateway", "gateway-1", old);

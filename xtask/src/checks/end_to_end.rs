@@ -11,6 +11,7 @@ const ORDINARY: &[&str] = &[
     "clients::a_new_cluster_prints_its_uri_and_three_commands_that_work",
     "clients::every_request_does_what_the_protocol_says",
     "command_line::volumes_are_created_listed_shown_grown_and_deleted",
+    "bin::a_volume_that_a_script_has_deleted_comes_back_with_its_data_and_snapshots",
     "attach::a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained",
     "iscsi::data::qemu_and_libiscsi_use_the_thin_disk_of_a_dev_cluster",
     "thin::discarding_empty_space_costs_nothing_and_frees_written_space",

@@ -40,3 +40,5 @@ pub mod watch;
 
 pub use problems::advice;
 pub use raft::{MemberError, StoreError, Survivor};
+
+pub use duties::DUTIES;

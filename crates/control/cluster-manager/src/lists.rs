@@ -8,7 +8,7 @@ use crate::view::{View, cluster_id, stored_volume};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::labels::Selector;
-use quoin_cluster::{State, Volume, rules};
+use quoin_cluster::{Keeping, State, Volume, rules};
 use quoin_types::{NodeId, VolumeId};
 use std::collections::BTreeSet;
 
@@ -55,7 +55,11 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
     };
     let (mut page, mut items) = (v1::ListVolumesReply::default(), 0);
     let triage = Triage::new(view);
-    let wanted = wanted.filter(|volume| request.with_retained || volume.retained.is_none());
+    let wanted = wanted.filter(|volume| {
+        request.with_bin
+            || volume.retained.is_none()
+            || (request.with_retained && !state.is_expendable(volume))
+    });
     for volume in wanted.filter(|volume| selectors.iter().all(|label| label.matches(&volume.settings.labels)))
     {
         let is_full =
@@ -103,8 +107,9 @@ pub fn summaries(
         return Ok(page);
     }
     let mut items = 0;
-    for (_, volume) in
-        all.range(VolumeId(request.after.saturating_add(1))..).filter(|(_, volume)| !volume.deleting)
+    for (_, volume) in all
+        .range(VolumeId(request.after.saturating_add(1))..)
+        .filter(|(_, volume)| view.state.is_wanted(volume))
     {
         if page.volumes.len() >= PAGE_VOLUMES_MAX as usize || items >= PAGE_ITEMS_MAX {
             page.next = volume.id.0 - 1;
@@ -139,13 +144,19 @@ fn summary(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> v1::VolumeS
     }
 }
 
-/// A page of the snapshots of all volumes, without the hidden ones.
+/// A page of the snapshots of all volumes, without those that are hidden or go with the bin.
 pub fn snapshots(state: &State, request: &v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply {
     let size = if request.page_size == 0 { PAGE_VOLUMES_MAX } else { request.page_size.min(PAGE_VOLUMES_MAX) }
         as usize;
-    let all = state.volumes().values().flat_map(|volume| volume.snapshots.iter().map(|one| (volume.id, one)));
+    let all = state.volumes().values().flat_map(|volume| {
+        let keeping = volume.bin().map_or(Keeping::All, |bin| bin.keeping);
+        volume
+            .snapshots
+            .iter()
+            .filter(move |one| !one.hidden && keeping.covers(one))
+            .map(|one| (volume.id, one))
+    });
     let mut found: Vec<_> = all
-        .filter(|(_, one)| !one.hidden)
         .filter(|(_, one)| one.id.0 > request.after && (request.name.is_empty() || one.name == request.name))
         .filter(|(_, one)| request.group == 0 || one.group.is_some_and(|group| group.id.0 == request.group))
         .collect();
@@ -191,11 +202,13 @@ pub fn status(
     managers: Vec<v1::Manager>,
     request: v1::GetStatusRequest,
 ) -> v1::ClusterStatus {
-    let (all, is_too_large) = (view.state.volumes(), is_too_large(view.state));
+    let all: Vec<&Volume> =
+        view.state.volumes().values().filter(|one| !view.state.is_expendable(one)).collect();
+    let is_too_large = is_too_large(view.state);
     let scope = if request.brief || is_too_large { Scope::Worst } else { Scope::All };
     let problems = problems::find(view, &managers, scope);
     let volumes = match scope == Scope::All || (all.len() <= FEW_VOLUMES && !is_too_large) {
-        true => all.values().map(|volume| view.volume(volume)).collect(),
+        true => all.iter().map(|volume| view.volume(volume)).collect(),
         false => problems.volumes,
     };
     let nodes = view.nodes();

@@ -81,7 +81,8 @@ impl<'a> Stopping<'a> {
         let keeps_managers = self.keeps_all_managers();
         let mut needs_manager = false;
         let volumes = ids.iter().map(|id| &state.volumes()[id]);
-        let volumes = volumes.filter(|volume| state.outline(volume).stage == VolumeStage::Ready);
+        let volumes = volumes
+            .filter(|volume| state.outline(volume).stage == VolumeStage::Ready && state.is_wanted(volume));
         for volume in volumes.filter(|volume| counts(volume) && !self.has_spare(&triage, volume)) {
             let message = self.view.volume_with(volume, volume.served_segments());
             let can_continue_alone =

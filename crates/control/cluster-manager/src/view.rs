@@ -61,6 +61,11 @@ impl View<'_> {
         self.duties.repair.lost_copies()
     }
 
+    /// What the volumes take that would go if the bin were emptied, on all disks together.
+    pub fn bin_bytes(&self) -> u64 {
+        self.state.nodes().keys().map(|node| self.live.bin_bytes(*node)).fold(0, u64::saturating_add)
+    }
+
     /// The names of the shared volumes on which several machines work at once.
     pub fn contended_volumes(&self) -> Vec<String> {
         let volumes = self.duties.turns.contended().filter_map(|id| self.state.living(id).ok());
@@ -99,6 +104,12 @@ impl View<'_> {
             comparison: self.comparison(volume),
             continues_on_demand: self.continues_on_demand(volume),
             relocation: self.relocation(volume),
+            retained: volume.retained.is_some(),
+            bin_left_ms: volume
+                .bin()
+                .zip(self.live.elapsed_ms(self.state))
+                .map_or(0, |(bin, now)| bin.left_ms(now)),
+            expendable: self.state.is_expendable(volume),
             ..stored_volume(volume, segments)
         };
         if !segments.is_empty() {
@@ -419,7 +430,9 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         ancestors: volume.ancestors.clone(),
         dismissed_notices: volume.dismissed_notices.clone(),
         rekeying: volume.rekeying.to_message(),
-        retained: volume.retained.is_some(),
+        // A steward trims a retained volume, and one of version 0.5.0 does not know the bin.
+        retained: volume.retained.is_some() && !volume.is_in_bin(),
+        bin: volume.bin().to_message(),
         trimmed: volume.retained == Some(Retained::Trimmed),
         ..v1::Volume::from_settings(&volume.settings)
     }
@@ -471,8 +484,8 @@ pub(crate) fn gateway_volume(volume: &Volume) -> v1::Volume {
     let mut message = stored_volume(volume, volume.served_segments());
     message.reached.clone_from(&volume.reached);
     message.comparison = volume.comparison.clone().filter(|comparison| comparison.running);
-    // F7: the steward that takes a mark must not fill the volume from its former source.
-    message.source.take_if(|_| volume.rollback.is_some());
+    // F7: the steward that takes a mark must not fill the volume from its former source. Nor is one in the bin filled.
+    message.source.take_if(|_| volume.rollback.is_some() || volume.is_in_bin());
     for segment in &mut message.segments {
         segment.replicas.retain(|replica| replica.state() != v1::ReplicaState::Dropping);
     }

@@ -298,7 +298,7 @@ impl Backups {
 
     /// B5: the lost managers may have given out any number, and a rebuilt state knows none. The clock usually leads
     /// above them all. If it is wrong, the first attempt finds a higher head, and reports that.
-    pub(crate) fn recover(&mut self, unix_ms: u64) {
+    pub(crate) fn recover(&mut self, unix_ms: u64, elapsed_ms: u64) {
         self.jump_above(self.last_number);
         self.jump_above(unix_ms.saturating_mul(1000));
         self.last_job += JUMP;
@@ -311,8 +311,7 @@ impl Backups {
         }
         // The lost managers may have been told to keep these backups for longer.
         for deletion in self.records.values_mut().filter_map(|record| record.deletion.as_mut()) {
-            deletion.counted_ms = 0;
-            deletion.counted_unix_ms = unix_ms;
+            (deletion.counted_ms, deletion.since_ms) = (0, elapsed_ms);
         }
     }
 }

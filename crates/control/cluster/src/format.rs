@@ -22,6 +22,8 @@ pub enum Format {
     V7 = 7,
     /// Version 0.5.0.
     V8 = 8,
+    /// Version 0.6.0.
+    V9 = 9,
 }
 
 impl Format {
@@ -29,11 +31,13 @@ impl Format {
     /// state to it before it does anything else.
     pub const BASE: Self = Self::V8;
     /// The newest format that this version knows.
-    pub const NEWEST: Self = Self::V8;
+    pub const NEWEST: Self = Self::V9;
 
     /// The format with this number, if this version knows it.
     pub fn numbered(number: u32) -> Option<Self> {
-        [Self::V4, Self::V5, Self::V6, Self::V7, Self::V8].into_iter().find(|format| *format as u32 == number)
+        [Self::V4, Self::V5, Self::V6, Self::V7, Self::V8, Self::V9]
+            .into_iter()
+            .find(|format| *format as u32 == number)
     }
 }
 
@@ -99,6 +103,10 @@ features! {
     GroupExpiry = V8;
     /// The gateways that Kubernetes has confirmed are forgotten long after they have gone.
     PassingGateways = V8;
+    /// Proposals carry the elapsed time. The bin and the backups of deleted volumes go by it.
+    ElapsedTime = V9;
+    /// A snapshot that is imported into Kubernetes can be cloned even after it was deleted.
+    ImportedSnapshots = V9;
 }
 
 impl State {

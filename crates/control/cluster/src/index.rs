@@ -90,6 +90,8 @@ pub(crate) struct Index {
     pub(crate) grouped: BTreeSet<VolumeId>,
     /// Tombstones.
     pub(crate) deleted: BTreeSet<VolumeId>,
+    /// Volumes in the bin.
+    pub(crate) bin: BTreeSet<VolumeId>,
     /// See [`State::roster_revision`].
     pub(crate) roster: u64,
     /// When each node's address or entry in the roster last changed, or the node was removed.
@@ -148,14 +150,18 @@ impl Index {
             self.tended.extend(is_tended.then_some(volume.id));
             self.grouped.extend(volume.is_in_unfinished_group().then_some(volume.id));
             self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
-            self.relocating.extend(volume.relocating.then_some(volume.id));
-            self.local.extend(volume.settings.placement.local.then_some(volume.id));
             self.needs.extend(volume.needs().map(|(_, snapshot)| (snapshot, volume.id)));
             let is_being_cloned = volume.snapshots.iter().any(|snapshot| snapshot.for_clone.is_some());
             self.being_cloned.extend(is_being_cloned.then_some(volume.id));
+            self.restored.extend((!volume.restores.is_empty()).then_some(volume.id));
+        }
+        if volume.is_in_bin() {
+            self.bin.insert(volume.id);
+        } else if !volume.deleting {
+            self.relocating.extend(volume.relocating.then_some(volume.id));
+            self.local.extend(volume.settings.placement.local.then_some(volume.id));
             self.standbys.extend(volume.standby.is_some().then_some(volume.id));
             self.followers.extend(volume.standby.as_ref().map(|one| (one.series.volume_id, volume.id)));
-            self.restored.extend((!volume.restores.is_empty()).then_some(volume.id));
         }
         if let Some(attachment) = &volume.attachment {
             let at = self.changing_gateway(&attachment.gateway, revision);
@@ -202,7 +208,8 @@ impl Index {
         if !volume.deleting {
             self.names.remove(&volume.name);
         }
-        for set in [&mut self.tended, &mut self.shrinkable, &mut self.local, &mut self.deleted] {
+        for set in [&mut self.tended, &mut self.shrinkable, &mut self.local, &mut self.deleted, &mut self.bin]
+        {
             set.remove(&volume.id);
         }
         self.being_cloned.remove(&volume.id);

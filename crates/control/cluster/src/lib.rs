@@ -8,6 +8,7 @@
 mod access;
 pub mod ancestors;
 pub mod backups;
+mod bin;
 pub mod codec;
 pub mod commands;
 mod crowding;
@@ -52,6 +53,7 @@ pub mod volume;
 mod witness;
 
 pub use access::{Access, Content, Publication, PublicationStage};
+pub use bin::{Bin, Keeping};
 pub use commands::{
     Candidate, Command, Outcome, Previous, Proposal, RequestId, SegmentAt, SegmentChange, apply,
     apply_proposal,

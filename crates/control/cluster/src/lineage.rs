@@ -4,11 +4,11 @@
 //! *retained*. Both go in the command that ends their last need. This module does not say when that may happen: the
 //! commands do.
 
-use crate::Access;
 use crate::refusal::Refusal;
-use crate::rules::{DRILL_LABEL, TEMPORARY_LABEL};
+use crate::rules::{DRILL_LABEL, IMPORT_HOLD, TEMPORARY_LABEL};
 use crate::state::State;
 use crate::volume::{Snapshot, SnapshotState, Volume};
+use crate::{Access, Bin};
 use quoin_types::{SnapshotId, VolumeId};
 
 /// The snapshot from which a volume inherits every extent that it has not changed since its mark.
@@ -51,6 +51,8 @@ pub struct Rollback {
 /// How far the deletion of a retained volume has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retained {
+    /// It is whole, and can be undeleted.
+    InBin(Bin),
     /// It may still have data that none of its snapshots needs.
     Untrimmed,
     /// Only its snapshots are left.
@@ -58,13 +60,18 @@ pub enum Retained {
 }
 
 impl Retained {
-    /// Reads the two flags of a message.
-    pub(crate) fn of(retained: bool, trimmed: bool) -> Option<Self> {
-        retained.then_some(if trimmed { Self::Trimmed } else { Self::Untrimmed })
+    /// Reads the three fields of a message.
+    pub(crate) fn of(retained: bool, trimmed: bool, bin: Option<Bin>) -> Option<Self> {
+        bin.map(Self::InBin).or(retained.then_some(if trimmed { Self::Trimmed } else { Self::Untrimmed }))
     }
 }
 
 impl Snapshot {
+    /// Whether a VolumeSnapshot stands for it. Kubernetes can then restore it, even if it is hidden.
+    pub fn is_imported(&self) -> bool {
+        self.holds.contains(IMPORT_HOLD)
+    }
+
     /// Frees its name. No name that somebody chooses has a `~`.
     pub(crate) fn hide(&mut self) {
         if !std::mem::replace(&mut self.hidden, true) {
@@ -78,7 +85,7 @@ impl Snapshot {
 impl Volume {
     /// Whether its gateway has to fill it from its source now.
     pub fn is_filling(&self) -> bool {
-        self.rollback.is_none() && self.source.is_some_and(|source| source.fill)
+        self.rollback.is_none() && !self.is_in_bin() && self.source.is_some_and(|source| source.fill)
     }
 
     /// Whether it is that of a mounted snapshot or of a drill, and may be deleted once it has no clients (rule D1).
@@ -87,6 +94,7 @@ impl Volume {
         let is_bare_clone = self.source.is_some_and(|source| !source.fill) && self.snapshots.is_empty();
         self.settings.labels.contains_key(TEMPORARY_LABEL)
             && !self.deleting
+            && self.retained.is_none()
             && self.access == Access::Open
             && (is_bare_clone || self.is_for_drill())
     }
@@ -116,9 +124,13 @@ impl Volume {
         self.rollback.is_some() && self.snapshot(id).is_some_and(|mark| mark.state == SnapshotState::Taking)
     }
 
-    /// Refuses a volume that is deleted, and only kept for its snapshots.
+    /// Refuses a volume that is deleted, and only kept in the bin or for its snapshots.
     pub fn check_not_retained(&self) -> Result<(), Refusal> {
-        if self.retained.is_some() { Err(Refusal::Retained(self.name.clone())) } else { Ok(()) }
+        match self.retained {
+            None => Ok(()),
+            Some(Retained::InBin(_)) => Err(Refusal::InBin(self.name.clone())),
+            Some(_) => Err(Refusal::Retained(self.name.clone())),
+        }
     }
 
     /// Refuses a volume that no client may open now, whichever gateway it uses.
@@ -208,10 +220,12 @@ impl State {
 
     /// Whether a snapshot has to stay, even if it is deleted.
     pub fn is_needed(&self, snapshot: &Snapshot) -> bool {
-        !snapshot.holds.is_empty()
-            || snapshot.for_clone.is_some()
-            || self.backups.needs(snapshot.id)
-            || self.dependents(snapshot.id).next().is_some()
+        self.is_claimed(snapshot) || self.dependents(snapshot.id).next().is_some()
+    }
+
+    /// Whether a snapshot is needed by something other than a volume.
+    pub(crate) fn is_claimed(&self, snapshot: &Snapshot) -> bool {
+        !snapshot.holds.is_empty() || snapshot.for_clone.is_some() || self.backups.needs(snapshot.id)
     }
 
     /// The volumes with a snapshot that a request is about to clone.
@@ -227,7 +241,7 @@ impl State {
         self.change_volume(volume, |volume| {
             volume.snapshots.retain(|one| !ids.contains(&one.id) || needed.contains(&one.id));
             volume.snapshots.iter_mut().filter(|one| needed.contains(&one.id)).for_each(Snapshot::hide);
-            if volume.retained.is_some() && volume.snapshots.is_empty() {
+            if volume.retained.is_some() && !volume.is_in_bin() && volume.snapshots.is_empty() {
                 volume.bury();
             }
         });

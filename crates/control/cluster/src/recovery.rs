@@ -56,12 +56,13 @@ impl State {
         counters.node += JUMP;
         counters.manager += JUMP;
         self.recoveries.push(recovery);
-        self.backups.recover(unix_ms);
+        self.backups.recover(unix_ms, self.elapsed_ms);
         self.security.note_lost_records();
         // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
         for volume in self.volumes.values_mut() {
             volume.access.publications_mut().iter_mut().for_each(Publication::note_opened);
             volume.recover_standby();
+            volume.recover_bin(self.elapsed_ms);
             if volume.content == Content::Formatting {
                 volume.content = Content::Unknown;
             }

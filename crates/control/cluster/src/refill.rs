@@ -19,6 +19,7 @@ impl State {
     }
 
     /// Checks that every volume has a majority without a node's disk. Other copies count if they are there and `is_good`.
+    /// Expendable volumes never hold that up (rule D4).
     ///
     /// # Errors
     /// A volume depends on the disk.
@@ -32,7 +33,7 @@ impl State {
             let is_left = |replica: &Replica| {
                 replica.node != node.id && self.is_there(replica) && is_good(volume, replica)
             };
-            if segment.is_majority(is_left) {
+            if segment.is_majority(is_left) || self.is_expendable(volume) {
                 return Ok(());
             }
             Err(Refusal::DiskStillNeeded { name: node.name.clone(), volume: volume.name.clone() })

@@ -302,6 +302,18 @@ refusals! {
     Retained(volume: String) = Precondition, "volume_retained",
         "volume `{volume}` was deleted, and is only kept for its snapshots",
         "`quoin volume create NAME --from VOLUME@SNAPSHOT` makes a volume from one of them";
+    InBin(volume: String) = NotFound, "volume_in_bin",
+        "volume `{volume}` was deleted, and is in the bin",
+        "`quoin volume undelete` brings it back, and `quoin volume delete --now` frees its space";
+    NotInBin(volume: String) = NotFound, "not_in_bin",
+        "there is no volume `{volume}` in the bin",
+        "`quoin volume list --all` shows the bin, and `quoin events` what has left it";
+    SeveralInBin { name: String, count: usize } = Precondition, "several_in_bin",
+        "{count} volumes in the bin were called `{name}`",
+        "name one of them as NAME~ID; `quoin volume list --all` shows when each was deleted";
+    NameReused(volume: String) = AlreadyExists, "volume_exists",
+        "another volume is called `{volume}` now",
+        "undelete it under another name, or rename that volume first";
     SmallerThanSource { size_bytes: u64, source_bytes: u64 } = Invalid, "smaller_than_source",
         "a clone cannot have {size_bytes} bytes, because its source has {source_bytes}",
         "leave the size out to get that of the source, or choose a larger one";

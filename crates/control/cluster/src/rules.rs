@@ -38,6 +38,10 @@ pub const DRILL_TROUBLE_BYTES_MAX: usize = 1024;
 pub const TEMPORARY_LABEL: &str = "quoin.io/temporary";
 /// The label of the volumes of `quoin drill`.
 pub const DRILL_LABEL: &str = "quoin.io/drill";
+/// The label of a volume that Kubernetes has deleted. Its value is the volume's handle, so it means nothing on a restored one.
+pub const DELETED_LABEL: &str = "csi.quoin.io/deleted";
+/// The hold on a policy's snapshot that was imported into Kubernetes.
+pub const IMPORT_HOLD: &str = "kubernetes-import";
 /// The longest key or value of a label, in bytes: the longest key in Kubernetes.
 const LABEL_BYTES_MAX: usize = 317;
 /// The lowest limits. Below them, a full queue of requests would run into its client's timeout.

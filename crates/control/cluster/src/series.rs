@@ -127,6 +127,11 @@ impl Backups {
         self.records_from(volume).take_while(move |record| record.volume_id == volume)
     }
 
+    pub(crate) fn records_of_mut(&mut self, volume: VolumeId) -> impl Iterator<Item = &mut Record> {
+        let own = (volume, RepositoryId::default())..=(volume, RepositoryId([u8::MAX; 16]));
+        self.records.range_mut(own).map(|(_, record)| record)
+    }
+
     /// When the snapshot of a policy's last backup of a volume was taken, and the record that says so.
     pub fn last_run(&self, policy: &Policy, volume: VolumeId) -> Option<(u64, &Record)> {
         let times = self

@@ -52,6 +52,12 @@ impl Space {
         self.used_percent() >= FILLING_PERCENT
     }
 
+    /// How much has to be freed for the disk to be neither [filling](Self::is_filling) nor [full](Self::is_full).
+    pub fn excess_bytes(self) -> u64 {
+        let wanted = u128::from(self.capacity_bytes) * u128::from(100 - FILLING_PERCENT) / 100 + 1;
+        u64::try_from(wanted).unwrap_or(u64::MAX).max(FULL_BELOW_BYTES).saturating_sub(self.free_bytes)
+    }
+
     /// The share that is not free, rounded down.
     pub fn used_percent(self) -> u64 {
         let used = u128::from(self.capacity_bytes.saturating_sub(self.free_bytes));

@@ -57,6 +57,7 @@ pub struct State {
     pub(crate) naming: Naming,
     pub(crate) counters: Counters,
     pub(crate) time: ClusterTime,
+    pub(crate) elapsed_ms: u64,
     pub(crate) managers: BTreeMap<u64, Manager>,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) hosts: BTreeMap<Process, Host>,
@@ -139,6 +140,14 @@ impl State {
     /// The last cluster time on record.
     pub fn time(&self) -> ClusterTime {
         self.time
+    }
+
+    /// The last elapsed time on record; `None` until all managers know it.
+    ///
+    /// Like cluster time, it ignores wall clocks, and leaves out the time without a leader. But it also counts the pauses
+    /// of a leader, and every command records it.
+    pub fn elapsed_ms(&self) -> Option<u64> {
+        self.supports(Feature::ElapsedTime).then_some(self.elapsed_ms)
     }
 
     /// The volume with this name. Tombstones are not found.

@@ -170,7 +170,7 @@ pub struct Volume {
     pub ancestors: Vec<Ancestor>,
     /// Set as long as it has a source with another data key, or none.
     pub rekeying: Option<Rekeying>,
-    /// Set if it is deleted, and only kept for its snapshots. Its name ends in `~ID` then.
+    /// Set if it is deleted, and only kept in the bin or for its snapshots. Its name ends in `~ID` then.
     pub retained: Option<Retained>,
     /// In order. While the volume grows, they include segments that are not served yet.
     pub segments: Vec<Segment>,

@@ -42,16 +42,18 @@ impl Collector for Figures {
         let shut_out = of_leader(|view| view.nodes_shut_out().len());
         let wrong_clocks = of_leader(|view| view.wrong_clocks());
         let contended = of_leader(|view| view.contended_volumes().len());
+        let bin_bytes = of_leader(|view| view.bin_bytes().try_into().unwrap_or(usize::MAX));
         let authorities = count(self.0.state().security().trust().authorities.len());
         let volumes = Family::<StateLabel, Gauge>::default();
-        let (nodes, online, [retained, filling, sourceless]) = {
+        let (nodes, online, [retained, in_bin, filling, sourceless]) = {
             let state = self.0.state();
             for (label, stage) in [
                 ("creating", VolumeStage::Creating),
                 ("ready", VolumeStage::Ready),
                 ("deleting", VolumeStage::Deleting),
             ] {
-                let of_stage = state.outlines().filter(|(_, outline)| outline.stage == stage);
+                let of_stage =
+                    state.outlines().filter(|(volume, it)| it.stage == stage && !state.is_expendable(volume));
                 volumes.get_or_create(&StateLabel { state: label }).set(count(of_stage.count()));
             }
             let online = state.nodes().values().filter(|node| node.health.is_online());
@@ -59,9 +61,10 @@ impl Collector for Figures {
                 count(state.volumes().values().filter(|one| is_so(one)).count())
             };
             let lineage = [
-                of(&|volume| volume.retained.is_some()),
+                of(&|volume| volume.retained.is_some() && state.is_wanted(volume)),
+                count(state.bin().count()),
                 of(&Volume::is_filling),
-                of(&|volume| !state.is_whole(volume.source)),
+                of(&|volume| !state.is_whole(volume.source) && state.is_wanted(volume)),
             ];
             (count(state.nodes().len()), count(online.count()), lineage)
         };
@@ -76,6 +79,12 @@ impl Collector for Figures {
             ("wrong_clocks", "Managers whose clocks are wrong (0 on followers)", wrong_clocks),
             ("trusted_cas", "CAs that are trusted: two while one replaces the other", authorities),
             ("volumes_retained", "Deleted volumes that are kept for their snapshots", retained),
+            ("volumes_in_bin", "Deleted volumes that can be undeleted", in_bin),
+            (
+                "bin_bytes",
+                "What emptying the bin would free on all disks, at least (0 on followers)",
+                bin_bytes,
+            ),
             ("volumes_filling", "Volumes that are being flattened, or copied after a rollback", filling),
             ("volumes_lacking_source", "Volumes whose source is lost, at least in part", sourceless),
             ("volumes_contended", "Shared volumes with over 60 turns a minute (0 on followers)", contended),

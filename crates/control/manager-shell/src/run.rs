@@ -202,6 +202,7 @@ fn start_driver(
         tick: config.tick,
         heartbeat_interval: config.heartbeat_interval,
         replace_after: config.replace_after,
+        keep_in_bin: config.keep_in_bin,
         naming: config.naming.clone(),
         cluster_name: config.cluster_name.clone(),
         wall_clock: clock::unix_ms,

@@ -55,7 +55,7 @@ const NEW_COPIES: Field = Field {
     ..field("copies", "Copies", "Leave it empty for three, or for two on two servers with a witness.", "")
 };
 
-const ACTIONS: [Action; 16] = [
+const ACTIONS: [Action; 17] = [
     action(
         "create",
         "Create a volume",
@@ -144,9 +144,17 @@ const ACTIONS: [Action; 16] = [
             "delete",
             "Delete a volume",
             &[],
-            "This deletes {volume} with all its data and its snapshots, and cannot be undone. Its backups are kept.",
+            "This deletes {volume} with all its data and its snapshots. It can only be undeleted while it is in the bin. \
+         Its backups are kept.",
             "volume delete {volume} --id {id} --yes",
         ),
+    ),
+    action(
+        "undelete",
+        "Undelete a volume",
+        &[NEW_NAME],
+        "This brings {volume} back from the bin as {name}, with its snapshots.",
+        "volume undelete {volume} {name}",
     ),
     action(
         "cordon",

@@ -15,7 +15,8 @@ pub mod node;
 mod server;
 
 pub use handle::{SnapshotHandle, VolumeHandle};
-pub use quoin_restore::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL, returning};
+pub use quoin_cluster::rules::DELETED_LABEL;
+pub use quoin_restore::{CLAIM_LABEL, ClaimRecord, NAMESPACE_LABEL, returning};
 
 use access::Access;
 use backup_handle::BackupHandle;

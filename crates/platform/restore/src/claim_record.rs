@@ -8,8 +8,6 @@ use quoin_types::hex;
 pub const NAMESPACE_LABEL: &str = "namespace";
 /// The label with the name of a volume's claim.
 pub const CLAIM_LABEL: &str = "claim";
-/// The label of a volume that Kubernetes has deleted. Its value is the volume's handle, so it means nothing on a restored one.
-pub const DELETED_LABEL: &str = "csi.quoin.io/deleted";
 
 const CREATED: &str = "csi.quoin.io/claim-created";
 const CLASS: &str = "csi.quoin.io/class";

@@ -21,4 +21,4 @@ pub mod promote;
 pub mod returning;
 
 pub use caller::{Caller, Obstacle, Question};
-pub use claim_record::{CLAIM_LABEL, ClaimRecord, DELETED_LABEL, NAMESPACE_LABEL};
+pub use claim_record::{CLAIM_LABEL, ClaimRecord, NAMESPACE_LABEL};

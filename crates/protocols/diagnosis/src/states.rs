@@ -254,7 +254,7 @@ pub const fn role(volume: &Volume) -> &'static str {
 /// What a volume that is ready is busy with, if anything.
 pub fn activity(volume: &Volume) -> Option<String> {
     if volume.retained {
-        return Some("retained".to_owned());
+        return Some(if volume.bin.is_some() { "in the bin" } else { "retained" }.to_owned());
     }
     if role(volume) != "primary" {
         return Some(role(volume).to_owned());

@@ -42,6 +42,8 @@ options! { ManagerOptions, ManagerSettings {
     heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
     /// How long a storage node must be offline before its copies are rebuilt elsewhere
     replace_after: Period = "QUOIN_REPLACE_AFTER", "DURATION", default "10m";
+    /// How long a deleted volume can be undeleted; with 0s, every deletion is final
+    keep_in_bin: Period = "QUOIN_KEEP_IN_BIN", "DURATION", default "1d";
     /// The cluster's name, unless it has one already: see `quoin cluster rename` [default: from the cluster's id]
     cluster_name: ClusterName = "QUOIN_CLUSTER_NAME", "NAME";
     /// The prefix of iSCSI target names. Used only at the cluster's first start [default: from the cluster's id]
@@ -143,6 +145,7 @@ impl Settings for ManagerSettings {
             tick: self.tick.get_if(is_tick, "a tick is 5ms to 5s")?.0,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
             replace_after: self.replace_after.get_if(is_absence, "it is at least 1s")?.0,
+            keep_in_bin: self.keep_in_bin.get()?.0,
             cluster_name: self.cluster_name.optional()?.map(|name| name.0),
             naming: Naming {
                 target_prefix: self.iscsi_target_prefix.optional()?.map(|prefix| prefix.0),

@@ -1,8 +1,10 @@
 //! A volume's source, and who needs its snapshots, in words.
 
 use super::words::{self, progress};
-use quoin_api::v1::{Snapshot, Volume};
+use crate::units::duration::human;
+use quoin_api::v1::{Keeping, Snapshot, Volume};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// How many of those who need something are named.
 const NAMED_MAX: usize = 4;
@@ -29,9 +31,19 @@ pub(crate) fn fields(volume: &Volume) -> Vec<(&'static str, String)> {
     fields
 }
 
-/// Why a retained volume is still there.
+/// Why a deleted volume is still there.
 pub(crate) fn kept_for(volume: &Volume) -> String {
-    let visible = volume.snapshots.iter().filter(|snapshot| !snapshot.hidden).count();
+    let Some(bin) = volume.bin else { return needs_of(volume) };
+    let deleted =
+        words::time(bin.deleted_unix_ms).map(|time| format!(", deleted {time}")).unwrap_or_default();
+    let left = human(Duration::from_secs(volume.bin_left_ms.div_ceil(1000)));
+    format!("undelete ({left} left{deleted})")
+}
+
+/// Why a deleted volume stays, apart from the bin.
+pub(crate) fn needs_of(volume: &Volume) -> String {
+    let keeps_own = volume.bin.is_none_or(|bin| bin.keeping() != Keeping::Unspecified);
+    let visible = volume.snapshots.iter().filter(|snapshot| keeps_own && !snapshot.hidden).count();
     let needs: BTreeSet<String> =
         volume.snapshots.iter().flat_map(|snapshot| needs(volume, snapshot)).collect();
     let own = (visible > 0).then(|| words::count(visible, "snapshot", "snapshots"));

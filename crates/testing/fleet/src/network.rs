@@ -131,6 +131,7 @@ impl Network {
             tick: STEP,
             heartbeat_interval: Duration::from_secs(1),
             replace_after: Duration::from_secs(600),
+            keep_in_bin: Duration::from_secs(86_400),
             naming: Default::default(),
             cluster_name: None,
             wall_clock: || WALL_CLOCK.get(),

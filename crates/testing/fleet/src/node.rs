@@ -36,6 +36,8 @@ pub struct Node {
     pub host: String,
     /// The nodes on its filesystem, and the size of that.
     pub filesystem: Option<(Vec<NodeId>, u64)>,
+    /// How many copies and snapshots it can hold, if it says so.
+    pub replica_limit: Option<v1::ReplicaLimit>,
     /// The format of its disk.
     pub disk_format: u32,
     /// The id that it has, or had when it last ran.
@@ -88,6 +90,7 @@ impl Node {
             errors: v1::DiskErrors::default(),
             host: String::new(),
             filesystem: None,
+            replica_limit: None,
             disk_format: 5,
             space: BTreeMap::new(),
             heartbeats: 0,
@@ -217,6 +220,7 @@ impl Node {
                     .collect(),
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
                 disk_format: self.disk_format,
+                replica_limit: self.replica_limit.clone(),
                 ..Default::default()
             };
             self.pending.push(managers.heartbeat(&heartbeat, Request::NodeHeartbeat));

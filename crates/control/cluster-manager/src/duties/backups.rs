@@ -133,21 +133,19 @@ fn without_snapshot(view: View<'_>, job: &Job) -> Option<Command> {
     })
 }
 
-/// Cancels a job that would delete backups by a clock in doubt, and an expiry whose policy or clock was corrected while it
-/// waited. The next backup is followed by another pruning.
+/// Cancels a pruning that would go by a clock in doubt, and an expiry whose policy was corrected or whose volume was
+/// undeleted while it waited. The next backup is followed by another pruning.
 fn reprieved(view: View<'_>, job: &Job) -> Option<Command> {
-    let believed_until = view.live.believed_until_unix_ms();
     let record =
         || view.state.backups().records_of(job.volume_id).find(|record| record.series() == job.series());
     let is_due = match &job.task {
         Task::Prune { policy, .. } => {
             let runs = record().and_then(|record| record.runs.get(policy));
-            runs.map_or(0, |runs| runs.backed_up_unix_ms) < believed_until
+            view.live.believes(runs.map_or(0, |runs| runs.backed_up_unix_ms))
         }
         Task::Expire { policy } => {
-            let unix_ms = view.live.surroundings().unix_ms;
-            unix_ms < believed_until
-                && record().is_some_and(|record| expiry::has_expired(view.state, record, policy, unix_ms))
+            let elapsed_ms = view.live.elapsed_ms(view.state);
+            record().is_some_and(|record| expiry::has_expired(view.state, record, policy, elapsed_ms))
         }
         _ => return None,
     };

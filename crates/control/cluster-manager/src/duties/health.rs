@@ -10,6 +10,8 @@ use std::time::Duration;
 /// How often cluster time is recorded while a node is unreachable or in maintenance. A change of leaders makes an absence
 /// look shorter by at most this much.
 const RECORD_TIME_EVERY: Duration = Duration::from_secs(60);
+/// The same for elapsed time, which always matters. Any other command records it, too.
+const RECORD_ELAPSED_EVERY_MS: u64 = 10 * 60 * 1000;
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth;
@@ -19,7 +21,10 @@ impl Duty for NodeHealth {
         let (nodes, at) = (state.nodes(), live.now());
         let changes: Vec<HealthChange> = nodes.values().filter_map(|node| change_of(live, node)).collect();
         let needs_time = |node: &Node| !node.health.is_online() || node.maintenance_until > at;
-        let is_time_due = at.since(state.time()) >= RECORD_TIME_EVERY && nodes.values().any(needs_time);
+        let unrecorded_ms =
+            live.elapsed_ms(state).zip(state.elapsed_ms()).map_or(0, |(now, then)| now - then);
+        let is_time_due = unrecorded_ms >= RECORD_ELAPSED_EVERY_MS
+            || (at.since(state.time()) >= RECORD_TIME_EVERY && nodes.values().any(needs_time));
         Vec::from_iter((is_time_due || !changes.is_empty()).then_some(ChangeHealth { at, changes }.into()))
     }
 }

@@ -11,6 +11,7 @@ mod abandoned;
 mod attachments;
 mod background;
 mod backups;
+mod bin;
 mod comparisons;
 mod damage;
 mod disk_errors;
@@ -90,6 +91,9 @@ enum Every {
 
 macro_rules! duties {
     ($($name:ident: $duty:ty, every $every:ident;)*) => {
+        /// The names of the leader's duties.
+        pub const DUTIES: &[&str] = &[$(stringify!($name)),*];
+
         /// All duties.
         #[derive(Debug, Default)]
         pub(crate) struct Duties {
@@ -137,6 +141,7 @@ duties! {
     troubles: findings::troubles::Troubles, every Heartbeat;
     setbacks: findings::setbacks::Setbacks, every Heartbeat;
     repair: findings::repair::Repair, every Heartbeat;
+    bin: bin::BinKeeper, every Heartbeat;
     abandoned: abandoned::AbandonedAttachments, every Heartbeat;
     abandoned_clones: sources::AbandonedClones, every Heartbeat;
     unclaimed_pins: pins::UnclaimedPins, every Heartbeat;

@@ -44,7 +44,8 @@ impl Duty for TemporaryClones {
             let unused_max = if is_drill { DRILL_UNUSED_MAX } else { UNUSED_MAX };
             if now.since(since) >= unused_max && commands.len() < AT_ONCE {
                 commands.push(
-                    DeleteVolume { name: volume.name.clone(), expected_epoch: Some(volume.epoch) }.into(),
+                    DeleteVolume { name: volume.name.clone(), expected_epoch: Some(volume.epoch), bin_ms: 0 }
+                        .into(),
                 );
             }
         }

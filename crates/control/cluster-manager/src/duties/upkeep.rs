@@ -36,14 +36,14 @@ impl Duty for Upkeep {
                 running.insert(job.series());
             }
         }
-        let is_believed = unix_ms < view.live.believed_until_unix_ms();
+        let elapsed_ms = view.live.elapsed_ms(state);
         let (first, mut commands) = (std::mem::take(&mut self.next), Vec::new());
         for (examined, record) in state.backups().records_from(first).enumerate() {
             if examined >= EXAMINED_MAX && record.volume_id > first {
                 self.next = record.volume_id;
                 break;
             }
-            let expiry = || expiry::due(state, record, unix_ms).filter(|_| is_believed);
+            let expiry = || expiry::due(state, record, unix_ms, elapsed_ms);
             let task = upkeep::due(state, record, unix_ms).or_else(expiry);
             let Some(task) = task else { continue };
             // One for each mover leaves room for backups, and none piles up while a repository is away.

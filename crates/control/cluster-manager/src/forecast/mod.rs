@@ -73,7 +73,7 @@ struct Forecast<'a> {
 impl Forecast<'_> {
     fn finish(mut self) -> v1::LossForecast {
         let mut affected: BTreeMap<LossEffect, v1::AffectedVolumes> = BTreeMap::new();
-        for volume in self.view.state.volumes().values().filter(|volume| !volume.deleting) {
+        for volume in self.view.state.volumes().values().filter(|volume| self.view.state.is_wanted(volume)) {
             self.answer.volumes += 1;
             if self.work >= WORK_MAX {
                 self.answer.not_examined += 1;

@@ -70,19 +70,26 @@ impl Live {
         self.clocks.nodes.extend(clock_offset(reported_ms, own_ms).map(|offset| (node, (now, offset))));
     }
 
-    /// Snapshots and backups only expire by a time before this one: the present, or that of the newest among them. It is
+    /// Policies only delete by a time before this one: the present, or that of their newest snapshot or backup. It is
     /// shortly after now, or 0 while the leader's clock is in doubt.
     pub(crate) fn believed_until_unix_ms(&self) -> u64 {
         self.clocks.believed_until_unix_ms
     }
 
-    /// The other managers can dispute the leader's clock by themselves, because storage nodes on its machine share it.
+    /// Whether a policy may delete by this time.
+    pub(crate) fn believes(&self, unix_ms: u64) -> bool {
+        unix_ms < self.clocks.believed_until_unix_ms
+    }
+
+    /// Whether this leader has judged its clock yet.
+    pub(crate) fn has_judged_clock(&self) -> bool {
+        !self.clocks.managers.is_empty()
+    }
+
     pub(super) fn judge_own_clock(&mut self, state: &State) {
-        let (own, unix_ms) = (self.clocks.own, self.surroundings.unix_ms);
-        let is_disputed = lead_over_most(0, &self.peers_of(own)).is_some();
-        let is_doubted = is_disputed || self.evidence_against(state, own, &self.machines(state)).is_some();
+        let is_doubted = self.evidence_against(state, self.clocks.own, &self.machines(state)).is_some();
         self.clocks.believed_until_unix_ms =
-            if is_doubted { 0 } else { unix_ms.saturating_add(TOLERANCE_MS) };
+            if is_doubted { 0 } else { self.surroundings.unix_ms.saturating_add(TOLERANCE_MS) };
     }
 
     pub(crate) fn wrong_clocks(&self, state: &State) -> Vec<WrongClock> {
@@ -94,10 +101,13 @@ impl Live {
         wrong.collect()
     }
 
+    /// The other managers can dispute the leader's clock by themselves, because storage nodes on its machine share it.
     fn evidence_against(&self, state: &State, member: u64, machines: &[i64]) -> Option<Evidence> {
         let (_, offset) = *self.clocks.managers.get(&member)?;
-        let others = [self.peers_of(member).as_slice(), machines].concat();
-        lead_over_most(offset, &others).map(Evidence::AheadOfMost).or_else(|| {
+        let peers = self.peers_of(member);
+        let lead_over_peers = || lead_over_most(offset, &peers).filter(|_| member == self.clocks.own);
+        let lead = lead_over_most(offset, &[&peers, machines].concat()).or_else(lead_over_peers);
+        lead.map(Evidence::AheadOfMost).or_else(|| {
             let unix_ms = self.surroundings.unix_ms.saturating_add_signed(offset);
             before_records(state, unix_ms).map(Evidence::BeforeRecords)
         })

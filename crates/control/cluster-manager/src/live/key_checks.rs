@@ -98,7 +98,7 @@ impl Live {
 impl KeyChecks {
     fn search(&mut self, state: &State, gateways: Vec<InstanceId>, now: ClusterTime) {
         let has_lost_gateway = self.gateways.iter().any(|known| !gateways.contains(known));
-        let living = state.volumes().values().filter(|volume| !volume.deleting);
+        let living = state.volumes().values().filter(|volume| state.is_wanted(volume));
         let mut samples = BTreeMap::new();
         for key in living.flat_map(|volume| volume.wrapped_keys()) {
             samples.entry((key.name(), key.key_id())).or_insert(key);

@@ -91,9 +91,13 @@ pub(crate) struct Live {
     led_for: Duration,
     /// The last reading of the machine's clock.
     advanced_at: Moment,
+    /// A reading of that clock, and the elapsed time then.
+    elapsed_at: Option<(Moment, u64)>,
     nodes: BTreeMap<NodeId, Contact>,
     restarts: BTreeMap<NodeId, Restart>,
     space: BTreeMap<NodeId, DiskSpace>,
+    /// What the expendable volumes in the bin take of each node.
+    bin_bytes: BTreeMap<NodeId, u64>,
     gateways: BTreeMap<GatewayId, GatewayReport>,
     /// When an attachment of each volume to each gateway was last proposed.
     attaching: BTreeMap<(VolumeId, GatewayId), ClusterTime>,
@@ -148,6 +152,14 @@ impl Live {
         self.since.after(self.led_for)
     }
 
+    /// The present [elapsed time](State::elapsed_ms).
+    pub(crate) fn elapsed_ms(&self, state: &State) -> Option<u64> {
+        let counted = |(at, then): (Moment, u64)| {
+            then.saturating_add(self.advanced_at.since(at).as_millis().try_into().unwrap_or(u64::MAX))
+        };
+        state.elapsed_ms().map(|stored| stored.max(self.elapsed_at.map_or(0, counted)))
+    }
+
     pub(crate) fn surroundings(&self) -> Surroundings {
         self.surroundings
     }
@@ -184,6 +196,7 @@ impl Live {
     /// Forgets what is out of date, and begins to wait for the nodes that have not reported yet.
     pub(crate) fn tidy(&mut self, state: &State) {
         let (now, patience) = (self.now(), self.patience());
+        self.elapsed_at = self.elapsed_at.or(state.elapsed_ms().map(|stored| (self.advanced_at, stored)));
         self.attaching.retain(|_, at| now.since(*at) <= patience);
         self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
         self.gateways.retain(|_, report| now.since(report.at) < gateways::GATEWAY_SHOWN);
@@ -197,6 +210,7 @@ impl Live {
         self.inquiries.tidy(now);
         self.clocks.tidy(now, patience);
         self.judge_own_clock(state);
+        self.measure_bin(state);
         state.nodes().values().for_each(|node| self.expect_report(node));
     }
 }

@@ -58,8 +58,7 @@ impl Live {
         volume: VolumeId,
         snapshot: SnapshotId,
     ) -> Option<u64> {
-        let disk = state.nodes().get(&node)?.disk;
-        let part = self.space.get(&node).filter(|known| known.disk == disk)?.volumes.get(&volume)?;
+        let part = self.space_on(state, node, volume)?;
         Some(part.snapshots.iter().find(|known| known.id == snapshot.0)?.changed_bytes)
     }
 
@@ -82,7 +81,34 @@ impl Live {
     /// What is left of the nodes' filesystems, for a plan to draw on.
     pub(crate) fn filesystem_room(&self) -> Filesystems {
         let reports = self.nodes.iter().filter_map(|(id, contact)| Some((*id, contact.report.as_ref()?)));
-        Filesystems::new(reports.filter_map(|(id, it)| Some((id, it.filesystem.as_ref()?, it.used_bytes))))
+        let mut all = Filesystems::new(
+            reports.filter_map(|(id, it)| Some((id, it.filesystem.as_ref()?, it.used_bytes))),
+        );
+        self.bin_bytes.iter().for_each(|(node, bytes)| all.release(*node, *bytes));
+        all
+    }
+
+    /// What a volume takes of a node's disk, if the node has said.
+    pub(crate) fn space_on(&self, state: &State, node: NodeId, volume: VolumeId) -> Option<&VolumeSpace> {
+        let disk = state.nodes().get(&node)?.disk;
+        self.space.get(&node).filter(|known| known.disk == disk)?.volumes.get(&volume)
+    }
+
+    pub(super) fn measure_bin(&mut self, state: &State) {
+        let mut all = BTreeMap::<NodeId, u64>::new();
+        for (volume, _) in state.bin().filter(|(volume, _)| state.is_expendable(volume)) {
+            for node in &state.outline(volume).nodes {
+                let sum = all.entry(*node).or_default();
+                *sum =
+                    sum.saturating_add(self.space_on(state, *node, volume.id).map_or(0, |it| it.used_bytes));
+            }
+        }
+        self.bin_bytes = all;
+    }
+
+    /// What the bin takes of a node. Plans count it as free, because it goes before the disk is full (rule D4).
+    pub(crate) fn bin_bytes(&self, node: NodeId) -> u64 {
+        self.bin_bytes.get(&node).copied().unwrap_or(0)
     }
 
     /// Tells how many of some bytes fit on a node, if it has reported. Ask once for each node: what it takes is then
@@ -92,15 +118,14 @@ impl Live {
         move |node, bytes| {
             let report = self.node_report(state.nodes().get(&node)?)?;
             let room = if report.filesystem_full { 0 } else { report.room_bytes() };
-            Some(filesystems.take(node, bytes.min(room)))
+            Some(filesystems.take(node, bytes.min(room.saturating_add(self.bin_bytes(node)))))
         }
     }
 
     /// The mean size of a volume's copies on a node, or of all copies there if the node has not said that.
     pub(crate) fn mean_copy_bytes(&self, state: &State, volume: VolumeId, node: NodeId) -> Option<u64> {
         let node = state.nodes().get(&node)?;
-        let known = self.space.get(&node.id).filter(|known| known.disk == node.disk);
-        match known.and_then(|known| known.volumes.get(&volume)) {
+        match self.space_on(state, node.id, volume) {
             Some(part) => part.used_bytes.checked_div(state.replicas_of(volume, node.id).count() as u64),
             None => self.node_report(node)?.used_bytes.checked_div(state.replica_count_on(node.id) as u64),
         }
@@ -115,8 +140,7 @@ impl Live {
             volume.snapshots.iter().map(|snapshot| (snapshot.id.0, None)).collect();
         let mut all = VolumeSpace::default();
         for node in &nodes {
-            let disk = state.nodes().get(node)?.disk;
-            let part = self.space.get(node).filter(|known| known.disk == disk)?.volumes.get(&volume.id)?;
+            let part = self.space_on(state, *node, volume.id)?;
             all.used_bytes = all.used_bytes.saturating_add(part.used_bytes);
             all.snapshot_bytes = all.snapshot_bytes.saturating_add(part.snapshot_bytes);
             for snapshot in &part.snapshots {

@@ -224,7 +224,8 @@ impl Caller {
     }
 
     /// Whether it may read a snapshot of this volume. A gateway may if no guard keeps it out, or if it needs the snapshot
-    /// for one that it has. Any gateway may read a snapshot with a hold, which is all that a `ReadOnlyMany` claim is.
+    /// for one that it has. Any gateway may read a snapshot with a hold, which is all that a `ReadOnlyMany` claim is. The hold of
+    /// an import does not count.
     pub(super) fn may_read(
         &self,
         volume: VolumeId,
@@ -241,7 +242,9 @@ impl Caller {
             own.access.admits(&gateway) || own.attachment.as_ref().is_some_and(|at| at.gateway == gateway)
         };
         let is_admitted = volume.access.admits(&gateway);
-        let is_held = volume.snapshot(snapshot).is_some_and(|snapshot| !snapshot.holds.is_empty());
+        let is_held = volume
+            .snapshot(snapshot)
+            .is_some_and(|one| one.holds.iter().any(|hold| hold != quoin_cluster::rules::IMPORT_HOLD));
         if is_admitted || is_held || state.volumes_watched_by(&gateway).filter(has_it).any(inherits) {
             return Ok(());
         }

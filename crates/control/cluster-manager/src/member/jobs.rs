@@ -176,6 +176,7 @@ impl Member {
             managers: self.manager_list(now),
             now,
             unix_ms: (self.config.wall_clock)(),
+            keep_in_bin: self.config.keep_in_bin,
             left: job.call.deadline.since(now),
             hurry: false,
             check_address: None,
@@ -230,7 +231,8 @@ impl Member {
         }
         let (token, unix_ms) = (self.token_for(waiter), (self.config.wall_clock)());
         let actor = caller.actor();
-        self.consensus.propose(token, &Proposal { request, unix_ms, actor, command }, now);
+        let elapsed_ms = self.view(now, |view| view.live.elapsed_ms(view.state)).unwrap_or(0);
+        self.consensus.propose(token, &Proposal { request, unix_ms, elapsed_ms, actor, command }, now);
         Ok(token)
     }
 
@@ -412,6 +414,7 @@ mod tests {
             tick: TICK,
             heartbeat_interval: 10 * TICK,
             replace_after: 6000 * TICK,
+            keep_in_bin: Duration::ZERO,
             naming: Naming::default(),
             cluster_name: None,
             wall_clock: || 0,

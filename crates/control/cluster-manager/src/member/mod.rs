@@ -74,6 +74,8 @@ pub struct MemberConfig {
     pub heartbeat_interval: Duration,
     /// How long a storage node must be absent before its copies are rebuilt elsewhere.
     pub replace_after: Duration,
+    /// For how long a volume that is deleted under this leader stays in the bin.
+    pub keep_in_bin: Duration,
     /// How volumes are named for iSCSI, if this manager founds the cluster.
     pub naming: Naming,
     /// The name that it gives the cluster, if that has none yet.

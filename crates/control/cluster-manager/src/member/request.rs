@@ -24,7 +24,8 @@ macro_rules! requests {
                 get_volume GetVolume(v1::GetVolumeRequest) -> v1::Volume = volumes::get, Viewers, Reads;
                 list_volumes ListVolumes(v1::ListVolumesRequest) -> v1::ListVolumesReply = volumes::list, Viewers, Reads;
                 list_volume_summaries ListVolumeSummaries(v1::ListVolumeSummariesRequest) -> v1::ListVolumeSummariesReply = volumes::summaries, Viewers, Reads;
-                delete_volume DeleteVolume(v1::DeleteVolumeRequest) -> v1::DeleteVolumeReply = volumes::delete, Controllers, Changes;
+                delete_volume DeleteVolume(v1::DeleteVolumeRequest) -> v1::DeleteVolumeReply = deletion::delete, Controllers, Changes;
+                undelete_volume UndeleteVolume(v1::UndeleteVolumeRequest) -> v1::Volume = deletion::undelete, Admins, Changes;
                 resize_volume ResizeVolume(v1::ResizeVolumeRequest) -> v1::Volume = volumes::resize, Controllers, Grows;
                 modify_volume ModifyVolume(v1::ModifyVolumeRequest) -> v1::Volume = volumes::modify, Controllers, Changes;
                 limit_volume LimitVolume(v1::LimitVolumeRequest) -> v1::Volume = volumes::limit, Controllers, Changes;
@@ -32,7 +33,7 @@ macro_rules! requests {
                 rename_volume RenameVolume(v1::RenameVolumeRequest) -> v1::Volume = volumes::rename, Controllers, Changes;
                 get_capacity GetCapacity(v1::GetCapacityRequest) -> v1::Capacity = volumes::capacity, Viewers, Reads;
 
-                retain_volume RetainVolume(v1::RetainVolumeRequest) -> v1::DeleteVolumeReply = volumes::retain, Controllers, Changes;
+                retain_volume RetainVolume(v1::RetainVolumeRequest) -> v1::DeleteVolumeReply = deletion::retain, Controllers, Changes;
                 clone_volume CloneVolume(v1::CloneVolumeRequest) -> v1::Volume = clones::create, Controllers, Grows;
                 flatten_volume FlattenVolume(v1::FlattenVolumeRequest) -> v1::Volume = clones::flatten, Controllers, Changes;
                 verify_volume VerifyVolume(v1::VerifyVolumeRequest) -> v1::Volume = verify::verify, Admins, Changes;

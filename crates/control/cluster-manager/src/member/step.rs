@@ -126,6 +126,8 @@ pub(super) struct Context<'a> {
     pub(super) now: Moment,
     /// The wall clock, in milliseconds since 1970.
     pub(super) unix_ms: u64,
+    /// See [`MemberConfig::keep_in_bin`](super::MemberConfig::keep_in_bin).
+    pub(super) keep_in_bin: Duration,
     /// How much time the request has left.
     pub(super) left: Duration,
     /// The volumes that an operator's request has changed. Its answer waits for their gateways. A handler only adds

@@ -17,7 +17,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
         return found;
     }
     let mut missing = BTreeMap::new();
-    for volume in view.state.volumes().values().filter(|volume| !volume.deleting) {
+    for volume in view.state.volumes().values().filter(|volume| view.state.is_wanted(volume)) {
         for key in volume.wrapped_keys() {
             if let Some(refusal) = view.live.key_refusal(key) {
                 missing.entry(key.name()).or_insert((volume, refusal, 0_usize)).2 += 1;

@@ -50,7 +50,7 @@ fn key_trouble(view: &View<'_>) -> Option<(Condition, String)> {
     if !view.live.misses_keys() {
         return None;
     }
-    let living = view.state.volumes().values().filter(|volume| !volume.deleting);
+    let living = view.state.volumes().values().filter(|volume| view.state.is_wanted(volume));
     let conditions: Vec<Condition> = living.filter_map(|volume| without_key(view, volume)).collect();
     let worst = conditions.iter().copied().min()?;
     Some((worst, format!("No gateway has the key to open {}.", volumes(conditions.len() as u64))))
@@ -258,7 +258,7 @@ pub(crate) fn verdict(
     needed: &[&str],
 ) -> v1::Verdict {
     let (mut all, mut unprotected, mut lacks_managers) = (0, 0, false);
-    for volume in view.state.volumes().values().filter(|volume| !volume.deleting) {
+    for volume in view.state.volumes().values().filter(|volume| view.state.is_wanted(volume)) {
         all += 1;
         unprotected += u64::from(at_best(view, volume) == Condition::Unprotected);
         lacks_managers |=

@@ -8,7 +8,7 @@ use quoin_cluster::Volume;
 
 /// The rank of what [`find`] says about a volume, without the cost of a message.
 pub(super) fn suspect(view: &View<'_>, volume: &Volume) -> Option<Rank> {
-    if volume.standby.is_some() {
+    if volume.standby.is_some() || volume.is_in_bin() {
         return None;
     }
     if volume.source.is_some() && view.source_trouble(volume).is_some() {
@@ -18,7 +18,7 @@ pub(super) fn suspect(view: &View<'_>, volume: &Volume) -> Option<Rank> {
 }
 
 pub(super) fn find(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
-    if volume.standby.is_some() {
+    if volume.standby.is_some() || volume.is_in_bin() {
         return None;
     }
     let name = &volume.name;

@@ -50,7 +50,7 @@ impl<'a> Triage<'a> {
 
     /// The volumes that may have a problem, with the rank that it probably has, worst first.
     pub(super) fn suspects(&self) -> Vec<(Rank, &'a Volume)> {
-        let living = self.view.state.outlines().filter(|(volume, _)| !volume.deleting);
+        let living = self.view.state.outlines().filter(|(volume, _)| self.view.state.is_wanted(volume));
         let mut suspects: Vec<_> =
             living.filter_map(|(volume, outline)| Some((self.rank(volume, outline)?, volume))).collect();
         suspects.sort_by_key(|(rank, _)| *rank);

@@ -20,7 +20,7 @@ pub(super) fn find<'a>(
     suspects: Vec<(Rank, &'a Volume)>,
     scope: Scope,
 ) -> (Vec<Finding>, Vec<v1::Volume>) {
-    let living = view.state.volumes().values().filter(|volume| !volume.deleting);
+    let living = view.state.volumes().values().filter(|volume| view.state.is_wanted(volume));
     let (suspects, named_max) = match scope {
         Scope::All => (living.map(|volume| (Rank::Stalled, volume)).collect(), usize::MAX),
         Scope::Worst => (suspects, NAMED_MAX),

@@ -30,6 +30,7 @@ impl<'a> View<'a> {
             .filter(|(_, it)| it.stage == VolumeStage::Ready && (it.is_weak || it.is_changing));
         suspects
             .map(|(volume, _)| volume)
+            .filter(|volume| state.is_wanted(volume))
             .find(|volume| volume.served_segments().iter().any(|it| awaits(volume, it)))
     }
 }

@@ -45,7 +45,10 @@ impl View<'_> {
         let widened = |candidate: &Candidate| {
             let report = self.live.node_report(&self.state.nodes()[&candidate.node]);
             let free_bytes = report.filter(|it| !it.has_no_room()).map_or(0, |it| it.room_bytes());
-            Candidate { free_bytes, ..*candidate }
+            Candidate {
+                free_bytes: free_bytes.saturating_add(self.live.bin_bytes(candidate.node)),
+                ..*candidate
+            }
         };
         candidates.iter().map(widened).collect()
     }
@@ -62,6 +65,7 @@ impl View<'_> {
             match (live.node_presence(node), live.node_report(node)) {
                 (Presence::Online, Some(report)) => {
                     let free_bytes = if report.has_no_room() { 0 } else { report.free_bytes() };
+                    let free_bytes = free_bytes.saturating_add(live.bin_bytes(node.id));
                     let is_suspect =
                         duties.setbacks.is_recent(node.id, self.now()) || duties.probes.has_failed(node);
                     candidates.suspects.extend(is_suspect.then_some(node.id));

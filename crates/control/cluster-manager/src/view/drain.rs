@@ -17,7 +17,11 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
     let copies = view.state.needed_count_on(node.id) + outdated;
     let blocked = view.duties.repair.blocked(node.id).into_iter().flatten();
     let (mut blocked_copies, mut reasons) = (0, Vec::new());
-    for (obstacle, (count, volume)) in blocked {
+    // The leader discards the bin's volumes if they are all that is left.
+    let mut volumes = view.state.volumes_on(node.id).map(|(id, _)| &view.state.volumes()[&id]);
+    let has_others =
+        volumes.any(|one| view.state.is_wanted(one) && view.state.outline(one).nodes.contains(&node.id));
+    for (obstacle, (count, volume)) in blocked.filter(|_| has_others) {
         blocked_copies += count;
         reasons.push(reason(view, node, *obstacle, *count, *volume));
     }
@@ -53,7 +57,7 @@ pub(crate) fn rehearse(view: &View<'_>, node: &Node) -> Option<String> {
             rehearsal.only_move();
         }
         let volumes = state.volumes_on(node.id).map(|(id, _)| &state.volumes()[&id]);
-        volumes.filter(|volume| !volume.deleting).find_map(|volume| {
+        volumes.filter(|volume| state.is_wanted(volume)).find_map(|volume| {
             let mut means = BTreeMap::new();
             let mean = |on| *means.entry(on).or_insert_with(|| live.mean_copy_bytes(state, volume.id, on));
             let mut fates = rehearsal.rebuild(volume, mean).into_iter().map(|(fate, _)| fate);
@@ -102,7 +106,9 @@ pub(crate) fn is_dispensable(view: &View<'_>, node: &Node) -> bool {
         let volume = &view.state.volumes()[&id.volume];
         let is_left = |copy: &Replica| copy.node != node.id && view.has_working_node(copy);
         let could_go_alone = |copy: &Replica| is_left(copy) && view.could_go_alone(volume, segment, copy);
-        segment.is_majority(is_left) || (volume.may_shrink() && segment.voters().any(could_go_alone))
+        segment.is_majority(is_left)
+            || view.state.is_expendable(volume)
+            || (volume.may_shrink() && segment.voters().any(could_go_alone))
     };
     view.state.last_resorts_on(node).next().is_none()
         && view.state.needed_on(node.id).all(has_others)
@@ -114,7 +120,8 @@ fn needing_its_blocks<'a>(view: &View<'a>, node: &Node) -> Option<&'a Volume> {
     view.state.needed_on(node.id).find_map(|(id, segment, copy)| {
         let volume = &view.state.volumes()[&id.volume];
         let others = segment.voters().filter(|other| other.node != node.id);
-        view.may_have_the_only_blocks(volume, others, std::iter::once(copy)).then_some(volume)
+        let is_needed = view.may_have_the_only_blocks(volume, others, std::iter::once(copy));
+        (is_needed && view.state.is_wanted(volume)).then_some(volume)
     })
 }
 

@@ -54,6 +54,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
             .collect(),
         answered: state.answered.iter().map(answered_to_message).collect(),
         cluster_time_ms: state.time.as_millis(),
+        elapsed_ms: state.elapsed_ms,
         history: state.history.to_message(),
         next_manager: state.counters.manager,
         recoveries: state.recoveries.to_message(),
@@ -93,6 +94,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
             manager: message.next_manager,
         },
         time: ClusterTime::from_millis(message.cluster_time_ms),
+        elapsed_ms: message.elapsed_ms,
         recoveries: Codec::from_message(message.recoveries)?,
         managers: message.managers.into_iter().map(manager_from_message).collect::<Result<_, _>>()?,
         events: Events::restored(

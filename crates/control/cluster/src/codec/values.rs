@@ -4,7 +4,8 @@ use super::{Codec, CodecError};
 use crate::backups::{JobStage, RepositoryId};
 use crate::commands::{AttemptEnd, RequestId, SegmentAt};
 use crate::{
-    Cause, ChangeStage, ClusterTime, Content, Format, GroupStage, Mode, Reason, ReplicaState, SnapshotState,
+    Cause, ChangeStage, ClusterTime, Content, Format, GroupStage, Keeping, Mode, Reason, ReplicaState,
+    SnapshotState,
 };
 use prost::bytes::Bytes;
 use quoin_api::v1;
@@ -107,6 +108,7 @@ enumeration!(ChangeStage <=> ChangeStage { Filling, Joint }, None);
 enumeration!(Content <=> Content { Formatting, HandedOut; Unknown }, Some(Content::Unknown));
 enumeration!(Durability <=> Durability { Flush, WriteThrough }, Some(Durability::Flush));
 enumeration!(GroupStage <=> GroupStage { Waiting, Pausing, Released }, None);
+enumeration!(Keeping <=> Keeping { Unscheduled, All; Nothing }, Some(Keeping::Nothing));
 enumeration!(Mode <=> NodeMode { Open, Cordoned, Draining }, Some(Mode::Open));
 enumeration!(ReplicaState <=> ReplicaState { Creating, Ready, Dropping }, None);
 enumeration!(SnapshotState <=> SnapshotState { Taking, Ready }, None);

@@ -126,7 +126,8 @@ pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
         comparison: volume.comparison.clone(),
         dismissed_notices: volume.dismissed_notices.to_message(),
         rekeying: volume.rekeying.to_message(),
-        retained: volume.retained.is_some(),
+        retained: volume.retained.is_some() && !volume.is_in_bin(),
+        bin: volume.bin().to_message(),
         trimmed: volume.retained == Some(Retained::Trimmed),
         run: volume.run.to_message(),
         ..HasSettings::from_settings(&volume.settings)
@@ -167,7 +168,7 @@ pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         comparison: m.comparison,
         dismissed_notices: Codec::from_message(m.dismissed_notices)?,
         rekeying: Codec::from_message(m.rekeying)?,
-        retained: Retained::of(m.retained, m.trimmed),
+        retained: Retained::of(m.retained, m.trimmed, Codec::from_message(m.bin)?),
         created_unix_ms: m.created_unix_ms,
         access: access(m.guarded, m.publication.into_iter().chain(m.publications)),
         content: Codec::from_message(m.content)?,

@@ -103,9 +103,10 @@ fn usable_or(
 ) -> Result<(&Volume, &Snapshot), Refusal> {
     let found = state.living(volume)?;
     let volume = found.name.clone();
-    let Some(snapshot) =
-        found.snapshot(id).filter(|one| !one.hidden || one.for_clone.is_some() || is_exception(one))
-    else {
+    let is_imported = |one: &Snapshot| state.supports(Feature::ImportedSnapshots) && one.is_imported();
+    let is_usable =
+        |one: &&Snapshot| !one.hidden || one.for_clone.is_some() || is_imported(one) || is_exception(one);
+    let Some(snapshot) = found.snapshot(id).filter(is_usable) else {
         return Err(Refusal::SnapshotUnknown { volume, name: id.to_string() });
     };
     let name = snapshot.name.clone();

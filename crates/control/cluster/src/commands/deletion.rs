@@ -1,8 +1,8 @@
-//! Deletes volumes. One whose snapshots have to stay is retained instead (rule D3).
+//! Deletes volumes, usually by way of the bin (rule D4). One whose snapshots have to stay is retained (rule D3).
 
 use super::{Outcome, check_epoch, check_unpublished, series};
 use crate::codec::{amendment_codec, codec};
-use crate::{Access, Feature, Refusal, Retained, Snapshot, SnapshotState, State, Volume};
+use crate::{Access, Bin, Feature, Keeping, Refusal, Retained, Snapshot, SnapshotState, State, Volume};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::{Epoch, SnapshotId, VolumeId};
 
@@ -14,14 +14,16 @@ pub struct DeleteVolume {
     /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment, not of a later
     /// one. Without it, even a published volume is deleted.
     pub expected_epoch: Option<Epoch>,
+    /// For how long it stays in the bin. With 0, it does not, and one that is there is discarded.
+    pub bin_ms: u64,
 }
 
-codec!(DeleteVolume <=> v1::DeleteVolumeCommand { name, expected_epoch });
+codec!(DeleteVolume <=> v1::DeleteVolumeCommand { name, expected_epoch, bin_ms });
 
 impl DeleteVolume {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let id = doomed(state, &self.name, self.expected_epoch)?;
-        delete(state, id, |_| false);
+        let id = doomed(state, &self.name, self.expected_epoch, self.bin_ms)?;
+        delete(state, id, Keeping::Nothing, self.bin_ms);
         Ok(Outcome::Volume(id))
     }
 }
@@ -33,14 +35,16 @@ pub struct RetainVolume {
     pub name: String,
     /// As in [`DeleteVolume`].
     pub expected_epoch: Option<Epoch>,
+    /// Likewise.
+    pub bin_ms: u64,
 }
 
-codec!(RetainVolume <=> v1::RetainVolumeCommand { name, expected_epoch });
+codec!(RetainVolume <=> v1::RetainVolumeCommand { name, expected_epoch, bin_ms });
 
 impl RetainVolume {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let id = doomed(state, &self.name, self.expected_epoch)?;
-        delete(state, id, |_| true);
+        let id = doomed(state, &self.name, self.expected_epoch, self.bin_ms)?;
+        delete(state, id, Keeping::All, self.bin_ms);
         Ok(Outcome::Volume(id))
     }
 }
@@ -51,9 +55,11 @@ impl RetainVolume {
 pub struct DeleteUnused {
     /// The volume.
     pub volume: VolumeId,
+    /// As in [`DeleteVolume`].
+    pub bin_ms: u64,
 }
 
-amendment_codec!(DeleteUnused <=> stored::DeleteUnused {  });
+amendment_codec!(DeleteUnused <=> stored::DeleteUnused { bin_ms });
 
 impl DeleteUnused {
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
@@ -61,7 +67,7 @@ impl DeleteUnused {
         if volume.snapshots.iter().any(|snapshot| !snapshot.hidden && snapshot.policy.is_empty()) {
             return Err(Refusal::HasSnapshots(volume.name.clone()));
         }
-        delete(state, self.volume, |_| false);
+        delete(state, self.volume, Keeping::Nothing, self.bin_ms);
         Ok(())
     }
 }
@@ -71,15 +77,16 @@ impl DeleteUnused {
 pub struct RetainUnused {
     /// The volume.
     pub volume: VolumeId,
+    /// As in [`DeleteVolume`].
+    pub bin_ms: u64,
 }
 
-amendment_codec!(RetainUnused <=> stored::RetainUnused {  });
+amendment_codec!(RetainUnused <=> stored::RetainUnused { bin_ms });
 
 impl RetainUnused {
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         if unused(state, self.volume)?.is_some() {
-            // Kubernetes does not know the snapshots of policies, so nobody would ever delete them.
-            delete(state, self.volume, |snapshot| snapshot.policy.is_empty());
+            delete(state, self.volume, Keeping::Unscheduled, self.bin_ms);
         }
         Ok(())
     }
@@ -99,14 +106,24 @@ impl MarkTrimmed {
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         state.living(self.volume)?;
         state.change_volume(self.volume, |volume| {
-            volume.retained = volume.retained.and(Some(Retained::Trimmed));
+            if volume.retained == Some(Retained::Untrimmed) {
+                volume.retained = Some(Retained::Trimmed);
+            }
         });
         Ok(())
     }
 }
 
-fn doomed(state: &State, name: &str, expected_epoch: Option<Epoch>) -> Result<VolumeId, Refusal> {
+fn doomed(
+    state: &State,
+    name: &str,
+    expected_epoch: Option<Epoch>,
+    bin_ms: u64,
+) -> Result<VolumeId, Refusal> {
     let volume = state.volume_called(name)?;
+    if volume.is_in_bin() && bin_ms > 0 {
+        return Err(Refusal::InBin(volume.name.clone()));
+    }
     if let Some(expected) = expected_epoch {
         check_epoch(volume, expected)?;
         check_unpublished(volume)?;
@@ -124,9 +141,37 @@ fn unused(state: &State, id: VolumeId) -> Result<Option<&Volume>, Refusal> {
     Ok(volume.retained.is_none().then_some(volume))
 }
 
-/// Deletes a volume, and those of its snapshots that it does not `keep`.
-fn delete(state: &mut State, id: VolumeId, keep: impl Fn(&Snapshot) -> bool) {
+fn delete(state: &mut State, id: VolumeId, keeping: Keeping, bin_ms: u64) {
     series::note_deletion(state, id);
+    let volume = &state.volumes[&id];
+    if bin_ms == 0 || !volume.is_worth_the_bin() {
+        // Whoever frees a volume in the bin has not asked to delete the snapshots that were kept.
+        let keeping = volume.bin().map_or(keeping, |bin| bin.keeping.max(keeping));
+        return free(state, id, keeping, "volume_deleted", "was deleted");
+    }
+    let name = volume.name.clone();
+    let bin = Bin {
+        deleted_unix_ms: state.unix_ms(),
+        since_ms: state.elapsed_ms,
+        length_ms: bin_ms,
+        keeping,
+        in_doubt: false,
+    };
+    state.change_volume(id, |volume| {
+        retain(volume, Retained::InBin(bin), true);
+        // A rollback that waits for its mark has changed nothing yet.
+        volume.rollback = None;
+        volume.shut_out();
+    });
+    state.record(
+        "volume_deleted",
+        &name,
+        format!("volume {name} was deleted, and is in the bin as {name}~{id}"),
+    );
+}
+
+/// Deletes a volume for good, except for the snapshots that are kept or needed. An event of this `kind` says `what` happened.
+pub(super) fn free(state: &mut State, id: VolumeId, keeping: Keeping, kind: &str, what: &str) {
     // This comes before the snapshots, because a volume in a rollback needs its own.
     if state.volumes[&id].needs_sources() || !state.volumes[&id].is_primary() {
         state.change_volume(id, |volume| {
@@ -135,30 +180,36 @@ fn delete(state: &mut State, id: VolumeId, keep: impl Fn(&Snapshot) -> bool) {
         });
     }
     let volume = &state.volumes[&id];
-    let (name, was_retained) = (volume.name.clone(), volume.retained.is_some());
-    let is_kept = |one: &Snapshot| one.state == SnapshotState::Ready && !one.hidden && keep(one);
-    let stays = |one: &Snapshot| is_kept(one) || (one.state == SnapshotState::Ready && state.is_needed(one));
+    let (name, former) = (volume.name.clone(), volume.former_name().to_owned());
+    let stays =
+        |one: &Snapshot| keeping.keeps(one) || (one.state == SnapshotState::Ready && state.is_needed(one));
     if !volume.snapshots.iter().any(stays) {
         state.change_volume(id, Volume::bury);
-        return state.record("volume_deleted", &name, format!("volume {name} was deleted"));
+        return state.record(kind, &name, format!("volume {name} {what}"));
     }
     let others: Vec<SnapshotId> =
-        volume.snapshots.iter().filter(|one| !is_kept(one)).map(|one| one.id).collect();
-    if !was_retained {
+        volume.snapshots.iter().filter(|one| !keeping.keeps(one)).map(|one| one.id).collect();
+    if volume.retained.is_none() || volume.is_in_bin() {
         let keeps_guard = state.supports(Feature::RetainedGuards);
-        state.change_volume(id, |volume| retain(volume, keeps_guard));
-        let text = format!("volume {name} was deleted, and is kept as {name}~{id} for its snapshots");
-        state.record("volume_deleted", &name, text);
+        state.change_volume(id, |volume| {
+            retain(volume, Retained::Untrimmed, keeps_guard);
+            volume.reservations = None;
+        });
+        state.record(
+            kind,
+            &name,
+            format!("volume {name} {what}, and is kept as {former}~{id} for its snapshots"),
+        );
     }
     state.delete_snapshots(id, &others);
 }
 
-/// Takes everything from a volume that only its clients needed. Its guard still says who may read its snapshots.
-fn retain(volume: &mut Volume, keeps_guard: bool) {
-    volume.name = format!("{}~{}", volume.name, volume.id);
-    volume.retained = Some(Retained::Untrimmed);
+/// Takes a volume from its clients. Its guard still says who may read its snapshots.
+fn retain(volume: &mut Volume, stage: Retained, keeps_guard: bool) {
+    volume.name = format!("{}~{}", volume.former_name(), volume.id);
+    volume.retained = Some(stage);
     volume.access = Access::unpublished(keeps_guard && volume.access != Access::Open);
     volume.end_attachment();
     volume.snapshots.retain(|snapshot| snapshot.state == SnapshotState::Ready);
-    (volume.reservations, volume.successor) = (None, None);
+    volume.successor = None;
 }

@@ -7,6 +7,7 @@
 mod attachments;
 mod authorities;
 mod backups;
+mod bin;
 mod changes;
 mod clones;
 mod comparisons;
@@ -55,6 +56,7 @@ mod volumes;
 pub use attachments::*;
 pub use authorities::*;
 pub use backups::*;
+pub use bin::*;
 pub use changes::*;
 pub use clones::*;
 pub use comparisons::*;
@@ -96,7 +98,7 @@ pub use stranded::*;
 pub use turns::*;
 pub use volumes::*;
 
-use crate::Format::{self, V4, V5};
+use crate::Format::{self, V4, V5, V9};
 use crate::codec::{Codec, CodecError};
 use crate::{Refusal, State, Volume};
 use prost::Message as _;
@@ -201,8 +203,8 @@ commands! {
     CreateVolume = CreateVolume;
     ResizeVolume = ResizeVolume;
     RenameVolume = RenameVolume;
-    DeleteVolume = DeleteVolume;
-    RetainVolume = RetainVolume;
+    DeleteVolume(command) = DeleteVolume, needs_for_bin(command.bin_ms);
+    RetainVolume(command) = RetainVolume, needs_for_bin(command.bin_ms);
     CloneVolume = CloneVolume;
     BeginCloneSnapshot = BeginCloneSnapshot;
     BeginRollback = BeginRollback;
@@ -278,7 +280,7 @@ commands! {
     ModifyVolume = Modify;
     LimitVolume = Limit;
     Rewrap = Rewrap;
-    DeleteUnused = DeleteUnused;
+    DeleteUnused(command) = DeleteUnused, needs_for_bin(command.bin_ms);
     PublishVolume = Publish;
     WithdrawPublication = WithdrawFrom;
     FinishFence = FencedByEpoch;
@@ -293,7 +295,9 @@ commands! {
     Salvage = Salvage;
     PlaceAgain = PlaceAgain;
     HoldSnapshot = Hold;
-    RetainUnused = RetainUnused;
+    RetainUnused(command) = RetainUnused, needs_for_bin(command.bin_ms);
+    Undelete = UndeleteAs, V9;
+    Discard = Discard, V9;
     MarkTrimmed = MarkTrimmed;
     AbandonClone = AbandonCloneOf;
     Flatten = Flatten;
@@ -304,6 +308,10 @@ commands! {
     FinishAndKeep = FinishAndKeep;
     BeginComparison = BeginComparisonOfData;
     EndComparison = EndComparison;
+}
+
+fn needs_for_bin(bin_ms: u64) -> Format {
+    if bin_ms == 0 { Format::BASE } else { V9 }
 }
 
 /// The random id of a request. If it is proposed twice, it is carried out once.
@@ -317,6 +325,8 @@ pub struct Proposal {
     pub request: RequestId,
     /// The proposer's wall clock, in milliseconds since 1970, for [`crate::events`]; 0 if unknown.
     pub unix_ms: u64,
+    /// The proposer's [elapsed time](State::elapsed_ms); 0 before format 9.
+    pub elapsed_ms: u64,
     /// Who has asked for it, likewise for the events. Empty before format 7.
     pub actor: String,
     /// The command to carry out.
@@ -327,7 +337,8 @@ impl Proposal {
     /// Encodes the proposal as a log entry.
     pub fn encode(&self) -> Vec<u8> {
         let (request_id, command) = (self.request.to_message(), Some(self.command.to_message()));
-        v1::Proposal { request_id, command, unix_ms: self.unix_ms, actor: self.actor.clone() }.encode_to_vec()
+        let Self { unix_ms, elapsed_ms, .. } = *self;
+        v1::Proposal { request_id, command, unix_ms, elapsed_ms, actor: self.actor.clone() }.encode_to_vec()
     }
 
     /// Decodes a log entry.
@@ -341,6 +352,7 @@ impl Proposal {
         Ok(Self {
             request: RequestId::from_message(message.request_id)?,
             unix_ms: message.unix_ms,
+            elapsed_ms: message.elapsed_ms,
             actor: message.actor,
             command,
         })
@@ -386,10 +398,13 @@ pub fn apply_proposal(state: &mut State, proposal: &Proposal) -> Result<Outcome,
         return Ok(outcome);
     }
     state.events.unix_ms = proposal.unix_ms;
-    let outcome = match proposal.actor.as_str() {
-        "" => apply(state, &proposal.command)?,
-        actor => state.on_behalf_of(actor, |state| requested::apply(state, &proposal.command))?,
+    let elapsed_before = state.elapsed_ms;
+    state.elapsed_ms = elapsed_before.max(proposal.elapsed_ms);
+    let result = match proposal.actor.as_str() {
+        "" => apply(state, &proposal.command),
+        actor => state.on_behalf_of(actor, |state| requested::apply(state, &proposal.command)),
     };
+    let outcome = result.inspect_err(|_| state.elapsed_ms = elapsed_before)?;
     state.answered.insert(proposal.request, outcome);
     Ok(outcome)
 }

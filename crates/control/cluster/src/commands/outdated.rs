@@ -148,7 +148,7 @@ impl State {
     /// The volume of each outdated copy on a node whose segment has lost its majority. It may be all that is left.
     pub fn last_resorts_on(&self, node: &Node) -> impl Iterator<Item = &Volume> {
         let needed = self.outdated_on(node.id).filter(|(_, segment, _)| !self.has_majority(segment));
-        needed.map(|(volume, ..)| volume)
+        needed.map(|(volume, ..)| volume).filter(|volume| !self.is_expendable(volume))
     }
 
     /// The outdated copies on a node.

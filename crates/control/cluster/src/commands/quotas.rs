@@ -79,6 +79,26 @@ pub(super) fn check(
     check_overcommit(state, settings.placement.pool(), after - before, settings.replicas)
 }
 
+/// Whether a volume may come back from the bin under this name. It still counts there if its snapshots are kept.
+pub(super) fn check_return(state: &State, volume: &Volume, name: &str) -> Result<(), Refusal> {
+    match state.is_expendable(volume) {
+        true => check(state, name, 0, size(volume), &volume.settings),
+        false => check_rename(state, volume, name),
+    }
+}
+
+/// Whether a volume may have another name. The quotas that cover both names do not notice.
+pub(super) fn check_rename(state: &State, volume: &Volume, name: &str) -> Result<(), Refusal> {
+    let is_added = |prefix: &str| name.starts_with(prefix) && !volume.name.starts_with(prefix);
+    for (prefix, &limit) in state.quotas.iter().filter(|(prefix, _)| is_added(prefix)) {
+        let used = state.provisioned(prefix);
+        if used.saturating_add(size(volume)) > limit {
+            return Err(Refusal::OverQuota { prefix: prefix.clone(), limit: Size(limit), used: Size(used) });
+        }
+    }
+    Ok(())
+}
+
 /// Whether a volume may move to a pool.
 pub(super) fn check_move(state: &State, volume: &Volume, pool: &str) -> Result<(), Refusal> {
     let bytes = if pool == volume.settings.placement.pool() { 0 } else { size(volume) };
@@ -123,13 +143,13 @@ impl State {
     pub fn provisioned(&self, prefix: &str) -> u64 {
         let names = self.index.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let ids = names.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, id)| id);
-        ids.filter_map(|id| self.volumes.get(id)).map(size).sum()
+        ids.filter_map(|id| self.volumes.get(id)).filter(|volume| self.is_wanted(volume)).map(size).sum()
     }
 
     /// What the volumes of each pool take at most, with all their copies.
     pub fn provisioned_copies(&self) -> BTreeMap<&str, u128> {
         let mut pools = BTreeMap::new();
-        for volume in self.volumes.values().filter(|volume| !volume.deleting) {
+        for volume in self.volumes.values().filter(|volume| self.is_wanted(volume)) {
             *pools.entry(volume.settings.placement.pool()).or_default() +=
                 u128::from(size(volume)) * u128::from(volume.settings.replicas);
         }

@@ -69,8 +69,8 @@ pub(super) fn note_deletion(state: &mut State, id: VolumeId) {
     if !state.supports(Feature::Expiry) || unix_ms == 0 || volume.retained.is_some() || !volume.is_primary() {
         return;
     }
-    let own = (id, RepositoryId::default())..=(id, RepositoryId([u8::MAX; 16]));
-    for (_, record) in state.backups.records.range_mut(own) {
+    let since_ms = state.elapsed_ms;
+    for record in state.backups.records_of_mut(id) {
         let mut policies = BTreeMap::new();
         for policy in state.policies.values() {
             if record.runs_of(policy).is_some() && policy.applies_to(&volume.name, &volume.settings.labels) {
@@ -78,9 +78,15 @@ pub(super) fn note_deletion(state: &mut State, id: VolumeId) {
             }
         }
         if !policies.is_empty() {
-            record.deletion = Some(Deletion { unix_ms, counted_ms: 0, counted_unix_ms: unix_ms, policies });
+            record.deletion =
+                Some(Deletion { unix_ms, counted_ms: 0, counted_unix_ms: unix_ms, since_ms, policies });
         }
     }
+}
+
+/// A volume is undeleted, so its policies keep its backups again.
+pub(super) fn cancel_expiry(state: &mut State, id: VolumeId) {
+    state.backups.records_of_mut(id).for_each(|record| record.deletion = None);
 }
 
 /// A backup is restored. The others of its group may follow much later, so they are kept as if just deleted.
@@ -93,6 +99,7 @@ pub(super) fn put_off_expiry(state: &mut State, UnclaimedPin { task, found, .. }
         let record = state.backups.records.get_mut(&(*volume, backup.repository_id));
         if let Some(deletion) = record.and_then(|record| record.deletion.as_mut()) {
             (deletion.unix_ms, deletion.counted_ms, deletion.counted_unix_ms) = (unix_ms, 0, unix_ms);
+            deletion.since_ms = state.elapsed_ms;
         }
     }
 }
@@ -126,9 +133,10 @@ pub(super) fn note_end(state: &mut State, job: &Job) {
             collect_soon(state, job);
         }
         Task::Collect => {
+            let goes_by_the_clock = !state.supports(Feature::ElapsedTime);
             let record = record_of(state, job);
             (record.has_garbage, record.collected_unix_ms) = (false, now);
-            if let Some(deletion) = &mut record.deletion {
+            if let Some(deletion) = record.deletion.as_mut().filter(|_| goes_by_the_clock) {
                 deletion.count(now);
             }
             if let Some(trouble) = trouble {

@@ -56,7 +56,7 @@ fn record_created(state: &mut State, id: VolumeId) {
     state.record("standby_created", &name, text);
 }
 
-fn check_count(state: &State) -> Result<(), Refusal> {
+pub(super) fn check_count(state: &State) -> Result<(), Refusal> {
     if state.index.standbys.len() < STANDBYS_MAX {
         Ok(())
     } else {

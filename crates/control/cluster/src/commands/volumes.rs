@@ -7,7 +7,6 @@ use crate::planner::placement;
 use crate::volume::{Volume, VolumeStage, segment_count};
 use crate::{Access, Feature, Labels, Reason, Refusal, Segment, State, VolumeSettings, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
-use quoin_types::units::size::Size;
 use quoin_types::{Durability, Epoch, Generation, NodeId, VolumeId};
 
 /// A node that may get replicas. The proposing leader lists them, because the state machine does not know which nodes
@@ -209,22 +208,7 @@ impl RenameVolume {
         if volume.is_taking() {
             return Err(Refusal::SnapshotInProgress(former));
         }
-        // The quotas that cover both names do not notice.
-        let added = state
-            .quotas
-            .iter()
-            .filter(|(prefix, _)| name.starts_with(*prefix) && !former.starts_with(*prefix));
-        for (prefix, &limit) in added {
-            let used = state.provisioned(prefix);
-            if used.saturating_add(volume.size_bytes.max(volume.growing_to_bytes.unwrap_or(0))) > limit {
-                return Err(Refusal::OverQuota {
-                    prefix: prefix.clone(),
-                    limit: Size(limit),
-                    used: Size(used),
-                });
-            }
-        }
-        Ok(())
+        quotas::check_rename(state, volume, name)
     }
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {

@@ -52,6 +52,13 @@ impl Filesystems {
         })
     }
 
+    /// Counts so many bytes that a node uses as free for that node.
+    pub fn release(&mut self, node: NodeId, bytes: u64) {
+        if let Some(drawing) = self.of_node.get_mut(&node) {
+            drawing.held_bytes = drawing.held_bytes.saturating_add(bytes);
+        }
+    }
+
     /// Whether the managers may add a copy of this size.
     pub(crate) fn fits(&self, node: NodeId, bytes: u64, need: Need) -> bool {
         self.space(node).is_none_or(|space| space.fits(bytes, need))

@@ -32,7 +32,8 @@ pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
     volume.rollback = rollback.filter(|rollback| {
         volume.restore(rollback.to).is_some() || volume.snapshot(rollback.to).is_some_and(|to| !to.incomplete)
     });
-    volume.retained = Retained::of(described.retained, described.trimmed);
+    let bin = described.bin.and_then(|bin| Codec::from_message(bin).ok());
+    volume.retained = Retained::of(described.retained, described.trimmed, bin);
     // B6: otherwise clients could write at both sites. A standby that cannot be understood at least stays closed.
     volume.demotion = described.demotion.clone().map(|one| Codec::from_message(one).unwrap_or_default());
     match described.standby.clone().map(Codec::from_message) {

@@ -83,7 +83,7 @@ impl<'a> Remains<'a> {
         let Self { mut volume, described, segments } = self;
         let voters = described.map_or(1, |known| known.fewest_voters.max(1) as usize);
         let suffix = described
-            .filter(|known| known.retained)
+            .filter(|known| known.retained || known.bin.is_some())
             .map(|known| format!("~{}", known.id))
             .unwrap_or_default();
         let is_valid =

@@ -281,8 +281,11 @@ fn a_volume_grows_or_is_deleted_during_a_change() {
         apply(&mut state, &report).unwrap();
     }
     assert_eq!(volume(&state).size_bytes, 3 * 65536);
-    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None, bin_ms: 0 }),
+    )
+    .unwrap();
     let tombstone = &state.volumes()[&VolumeId(1)];
     assert!(tombstone.replicas().all(|(.., replica)| replica.state == ReplicaState::Dropping));
     assert!(!tombstone.is_changing());

@@ -66,8 +66,13 @@ fn a_loss_that_a_steward_finds_is_still_known_when_clients_return() {
 fn in_format_5_a_lost_node_is_told_of_once_and_not_for_each_copy() {
     let mut state = in_old_format(Format::V5, 4);
     assert_eq!(told(&state, 3), [("node_joined", "node-4")]);
-    let proposal =
-        Proposal { request: RequestId([1; 16]), unix_ms: 5000, actor: String::new(), command: create() };
+    let proposal = Proposal {
+        request: RequestId([1; 16]),
+        unix_ms: 5000,
+        elapsed_ms: 0,
+        actor: String::new(),
+        command: create(),
+    };
     apply_proposal(&mut state, &proposal).unwrap();
     assert_eq!(state.events().after(4).next().unwrap().unix_ms, 5000);
     settle(&mut state);

@@ -100,7 +100,8 @@ fn the_encoding_of_health_does_not_change() {
     let mut state = initialised();
     let changes = vec![seen(&state, 1, Some(Cause::Silent)), seen(&state, 2, Some(Cause::Left))];
     let command = Command::ChangeHealth(ChangeHealth { at: ClusterTime::from_millis(300), changes });
-    let proposal = Proposal { request: RequestId([5; 16]), unix_ms: 0, actor: String::new(), command };
+    let proposal =
+        Proposal { request: RequestId([5; 16]), unix_ms: 0, elapsed_ms: 0, actor: String::new(), command };
     assert_eq!(
         hex::encode(&proposal.encode()),
         concat!(

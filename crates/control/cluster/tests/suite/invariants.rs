@@ -225,7 +225,7 @@ proptest! {
             let steward = matches!(command, Command::AssignSteward(_));
             let attached: Vec<_> = state.volumes().values().map(|v| (v.id, v.attachment.clone())).collect();
             let request = RequestId((index as u128).to_be_bytes());
-            let proposal = Proposal { request, unix_ms: 0, actor: String::new(), command };
+            let proposal = Proposal { request, unix_ms: 0, elapsed_ms: 0, actor: String::new(), command };
             let before = state.encode();
             let result = apply_proposal(&mut state, &proposal);
             history.check(&state, &proposal.command, result.as_ref().ok().copied());

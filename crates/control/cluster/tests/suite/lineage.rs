@@ -36,7 +36,8 @@ fn command(state: &State, [verb, which, other, flag]: [u8; 4]) -> Command {
     let epoch = if flag % 16 == 1 { Epoch(found.epoch.0.saturating_sub(1)) } else { found.epoch };
     let (gateway, instance, knows_sources) = (GatewayId("gw".to_owned()), InstanceId([1; 16]), flag % 8 != 3);
     let source = found.source.unwrap_or_default();
-    match verb % 32 {
+    let (bin_ms, since_ms) = (u64::from(flag % 8 >= 2), 0);
+    match verb % 36 {
         0..=3 => BeginSnapshot { volume: name, name: format!("s{}", other % 4) }.into(),
         4..=8 => {
             CommitSnapshot { volume, snapshot: last, epoch, freeze: None, size_bytes: Some(65536) }.into()
@@ -60,8 +61,10 @@ fn command(state: &State, [verb, which, other, flag]: [u8; 4]) -> Command {
         27 => Flatten { volume }.into(),
         28 if is_so => BeginCloneSnapshot { volume, request_id: RequestId([other; 16]) }.into(),
         28 => AbandonClone { volume, snapshot }.into(),
-        29 if is_so => DeleteVolume { name, expected_epoch: None }.into(),
-        29 => RetainVolume { name, expected_epoch: None }.into(),
+        29 | 32 | 33 if is_so => DeleteVolume { name, expected_epoch: None, bin_ms }.into(),
+        29 | 32 => RetainVolume { name, expected_epoch: None, bin_ms }.into(),
+        33 | 34 => Undelete { volume, name: found.former_name().to_owned() }.into(),
+        35 => Discard { volume, since_ms, early: String::new() }.into(),
         30 => ForgetSource { volume, snapshot: source.snapshot, expected_epoch: epoch }.into(),
         _ => creation(other).into(),
     }
@@ -83,7 +86,8 @@ fn check(state: &State) {
         assert!(volume.snapshots.is_sorted_by_key(|snapshot| snapshot.id));
         assert!(state.is_whole(volume.source), "a source or mark is gone");
         assert!(volume.rollback.as_ref().is_none_or(|rollback| volume.snapshot(rollback.to).is_some()));
-        assert!(volume.retained.is_none() || !volume.snapshots.is_empty(), "it is retained for nothing");
+        let is_kept_for_snapshots = volume.retained.is_some() && !volume.is_in_bin();
+        assert!(!is_kept_for_snapshots || !volume.snapshots.is_empty(), "it is retained for nothing");
         assert!(volume.serving().is_none() || volume.check_open_to_clients().is_ok());
         let taking = volume.snapshots.iter().filter(|one| one.state == SnapshotState::Taking).count();
         assert!(
@@ -97,6 +101,22 @@ fn check(state: &State) {
             assert_eq!(snapshot.hidden, snapshot.name.contains('~'));
         }
     }
+}
+
+/// D4: emptying the bin takes the expendable volumes, and no others.
+fn check_bin(state: &State) {
+    let mut emptied = state.clone();
+    for (volume, bin) in state.bin() {
+        apply(
+            &mut emptied,
+            &Discard { volume: volume.id, since_ms: bin.since_ms, early: String::new() }.into(),
+        )
+        .unwrap();
+    }
+    for volume in state.volumes().values() {
+        assert_eq!(state.is_wanted(volume), emptied.living(volume.id).is_ok(), "{volume:?}");
+    }
+    check(&emptied);
 }
 
 proptest! {
@@ -117,6 +137,7 @@ proptest! {
             }
             settle(&mut state);
             check(&state);
+            check_bin(&state);
         }
     }
 }

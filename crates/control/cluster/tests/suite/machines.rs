@@ -123,8 +123,11 @@ fn a_node_is_forgotten_when_it_is_gone_and_nobody_relies_on_it() {
     assert_eq!((state.nodes().len(), state.node_named("node-4")), (3, None));
     assert!(matches!(remove(&mut state, 3), Err(Refusal::NodeHoldsReplicas { replicas: 1, .. })));
     // Replicas that were only to be dropped are gone with their node, and the tombstone with them.
-    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None, bin_ms: 0 }),
+    )
+    .unwrap();
     for number in [1, 2] {
         let report = report_of(&state, number);
         apply(&mut state, &report).unwrap();

@@ -104,7 +104,7 @@ proptest! {
         for (step, dice) in steps {
             let own = state.volume_named("a").and_then(|volume| amendment(volume, dice));
             let command = own.unwrap_or_else(|| step.command(&state));
-            let proposal = Proposal { request: RequestId::default(), unix_ms: 0, actor: String::new(), command };
+            let proposal = Proposal { request: RequestId::default(), unix_ms: 0, elapsed_ms: 0, actor: String::new(), command };
             prop_assert_eq!(&Proposal::decode(&proposal.encode()).unwrap(), &proposal);
             let before = state.clone();
             if apply(&mut state, &proposal.command).is_err() {

@@ -48,7 +48,7 @@ fn volumes_with_the_same_beginning_share_a_quota() {
     set(&mut state, "team/", Some(10 * MIB));
     apply(
         &mut state,
-        &Command::DeleteVolume(DeleteVolume { name: "team/b".to_owned(), expected_epoch: None }),
+        &Command::DeleteVolume(DeleteVolume { name: "team/b".to_owned(), expected_epoch: None, bin_ms: 0 }),
     )
     .unwrap();
     resize(&mut state, "team/a", 10 * MIB).unwrap();

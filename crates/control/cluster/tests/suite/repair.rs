@@ -163,8 +163,11 @@ fn copies_are_rebuilt_in_the_free_zone_once_their_node_is_lost() {
     carry_out(&mut state, &due);
     let next = plan_after(&state, 11, &all);
     assert_eq!((begun(&next), next.outlook[&NodeId(3)]), (vec![], Outlook::Rebuilding));
-    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None, bin_ms: 0 }),
+    )
+    .unwrap();
     assert_eq!(plan_after(&state, 11, &all).outlook[&NodeId(3)], Outlook::Empty);
 }
 

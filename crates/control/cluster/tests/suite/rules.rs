@@ -226,8 +226,11 @@ fn a_deleted_volume_frees_its_name_and_keeps_its_tombstone() {
     create(&mut state, "v", 3);
     settle(&mut state);
     let first = state.volume_named("v").unwrap().id;
-    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None, bin_ms: 0 }),
+    )
+    .unwrap();
     create(&mut state, "v", 3);
     let second = state.volume_named("v").unwrap().id;
     assert!(second > first && state.volumes().contains_key(&first));
@@ -244,8 +247,11 @@ fn a_wiped_disk_does_not_answer_for_lost_replicas() {
     settle(&mut state);
     assert!(matches!(register(&mut state, node(1, 7, 1)), Err(Refusal::DiskReplaced { replicas: 7, .. })));
     // Replicas that only wait to be dropped go with the disk.
-    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None, bin_ms: 0 }),
+    )
+    .unwrap();
     assert_eq!(register(&mut state, node(1, 7, 1)), Ok(Outcome::Node(NodeId(1))));
     assert_eq!(state.replica_count_on(NodeId(1)), 0);
     assert!(matches!(register(&mut state, node(1, 1, 9)), Err(Refusal::DiskRetired(_))));
@@ -341,8 +347,11 @@ fn watchers_learn_of_changes_by_the_revision() {
     let number = u8::try_from(holder.0).unwrap();
     apply(&mut state, &Command::RegisterNode(node(number, number, 5))).unwrap();
     assert_eq!(state.gateway_revision(&gateway), state.revision());
-    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None, bin_ms: 0 }),
+    )
+    .unwrap();
     assert_eq!(state.volumes_attached_to(&gateway).count(), 0);
     assert!(
         state.gateway_revision(&gateway) == state.revision()
@@ -354,7 +363,8 @@ fn watchers_learn_of_changes_by_the_revision() {
 fn a_command_with_an_unknown_field_is_refused() {
     let command = Command::SetOvercommit(SetOvercommit { percent: None });
     let mut bytes =
-        Proposal { request: RequestId([1; 16]), unix_ms: 1, actor: String::new(), command }.encode();
+        Proposal { request: RequestId([1; 16]), unix_ms: 1, elapsed_ms: 0, actor: String::new(), command }
+            .encode();
     assert!(Proposal::decode(&bytes).is_ok());
     // Field 2047, with the value 1.
     bytes.extend([0xF8, 0x7F, 1]);

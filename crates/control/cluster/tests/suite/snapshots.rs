@@ -249,7 +249,8 @@ fn a_volume_that_was_retained_before_guards_were_kept_counts_as_guarded() {
         let mut state = in_format(format);
         snapshot(&mut state, "one").unwrap();
         commit(&mut state, 1, 1).unwrap();
-        apply(&mut state, &RetainVolume { name: "v".to_owned(), expected_epoch: None }.into()).unwrap();
+        apply(&mut state, &RetainVolume { name: "v".to_owned(), expected_epoch: None, bin_ms: 0 }.into())
+            .unwrap();
         raise(&mut state, Format::V7);
         assert_eq!(state.volumes()[&VolumeId(1)].access, access);
     }

@@ -59,6 +59,7 @@ fn manager_config(dir: &Path, listen: SocketAddr) -> quoin_manager_shell::Config
         tick: HEARTBEAT,
         heartbeat_interval: HEARTBEAT,
         replace_after: Duration::from_secs(600),
+        keep_in_bin: Duration::from_secs(86_400),
         naming: Default::default(),
         cluster_name: None,
         ca: Vec::new(),

@@ -46,7 +46,9 @@ pub(super) fn section(volume: &Volume, summary: &VolumeSummary, gateways: &[Gate
 /// Why people should not, or cannot, connect to it themselves.
 fn obstacle(volume: &Volume, summary: &VolumeSummary) -> Option<String> {
     let name = &volume.name;
-    Some(if volume.retained {
+    Some(if volume.bin.is_some() {
+        format!("This volume is in the bin. `quoin volume undelete {name}` brings it back.")
+    } else if volume.retained {
         "This volume was deleted. Clone one of its snapshots to use that.".to_owned()
     } else if volume.standby.is_some() {
         format!("A standby admits no clients until `quoin standby promote {name}`.")

@@ -42,6 +42,7 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Option<Pa
     let actions = [
         action(visit, volume, "Grow", "grow", &[]),
         action(visit, volume, "Clone", "clone", &[("source", &volume.name)]),
+        volume.bin.and_then(|_| visit.action("Undelete", "undelete", &[("volume", &volume.name)])),
         action(visit, volume, "Delete", "delete", &[]).map(|link| link.styled(Style::Dangerous)),
     ];
     let actions = actions.into_iter().flatten().collect();

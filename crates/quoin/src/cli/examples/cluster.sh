@@ -103,6 +103,12 @@ quoin policy show hourly
 # Delete a volume without being asked
 quoin volume delete trial --yes
 
+# Bring it back from the bin, under another name
+quoin volume undelete trial rescued
+
+# Delete a volume for good, and free its space at once
+quoin volume delete rescued --now --yes
+
 # Limit the total size of the volumes whose names begin with team/
 quoin quota set team/ 10TiB
 

@@ -120,7 +120,7 @@ pub(crate) async fn delete(client: &Client, volume: v1::VolumeRef) -> Result<boo
     }
     // The gateway's last report may still count the disk that has just been detached.
     let (request, start) =
-        (v1::DeleteVolumeRequest { name: clone.name, ..Default::default() }, Instant::now());
+        (v1::DeleteVolumeRequest { name: clone.name, now: true, ..Default::default() }, Instant::now());
     wait_until(async || match client.ask(Cluster::delete_volume, request.clone()).await {
         Err(status) if status.code() == Code::FailedPrecondition && start.elapsed() < DELETE_MAX => Ok(None),
         deleted => Ok(deleted.map(|_| Some(true))?),

@@ -71,8 +71,12 @@ pub(super) async fn delete(client: &Client, name: &str) {
     let deleted = async {
         let request = v1::GetVolumeRequest { name: name.to_owned(), volume: None };
         if client.ask(Cluster::get_volume, request).await?.labels.contains_key(DRILL_LABEL) {
-            let request =
-                v1::DeleteVolumeRequest { name: name.to_owned(), force: true, ..Default::default() };
+            let request = v1::DeleteVolumeRequest {
+                name: name.to_owned(),
+                force: true,
+                now: true,
+                ..Default::default()
+            };
             client.ask(Cluster::delete_volume, request).await?;
         }
         Ok::<(), tonic::Status>(())

@@ -16,7 +16,7 @@ pub(crate) struct ListArgs {
     /// List only volumes with this label, or with any value for this key. With several, all must match
     #[arg(long, value_name = "KEY=VALUE|KEY", value_delimiter = ',', value_parser = selector)]
     label: Vec<Selector>,
-    /// Also list deleted volumes that are retained for their snapshots, and who needs those
+    /// Also list deleted volumes: those in the bin, and those that are retained for their snapshots
     #[arg(long)]
     all: bool,
     /// Add a column with the labels, as --label does
@@ -42,6 +42,7 @@ pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failu
         labels: args.label.iter().map(ToString::to_string).collect(),
         // They keep a node from being removed, like any other.
         with_retained: args.all || node.is_some(),
+        with_bin: args.all,
         ..Default::default()
     };
     let mut volumes = client.volumes(request, |_| true).await?;

@@ -28,6 +28,7 @@ mod set_copies;
 mod show;
 pub(crate) mod size;
 mod spread;
+mod undelete;
 mod verify;
 pub(super) mod why_slow;
 
@@ -50,8 +51,10 @@ pub(crate) enum Command {
     WhySlow(why_slow::WhySlowArgs),
     /// Compare the copies of a volume and its snapshots, and check every block, even while it is in use
     Verify(verify::VerifyArgs),
-    /// Delete a volume and all its data
+    /// Delete a volume and its snapshots; they stay in the bin for a day
     Delete(delete::DeleteArgs),
+    /// Bring a deleted volume back from the bin, with its snapshots
+    Undelete(undelete::UndeleteArgs),
     /// Grow a volume, even while it is in use
     Resize(resize::ResizeArgs),
     /// Rename a volume that has no clients
@@ -102,6 +105,7 @@ pub(super) async fn report(client: &Client, command: Command) -> Result<Report, 
         Command::WhySlow(args) => why_slow::run(client, args).await,
         Command::Verify(args) => verify::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
+        Command::Undelete(args) => undelete::run(client, args).await,
         Command::Resize(args) => resize::run(client, args).await,
         Command::Rename(args) => rename::run(client, args).await,
         Command::Set(args) => set::run(client, args).await,

@@ -64,7 +64,12 @@ async fn rewrap_all(client: &Client, former: &KeyName, key: &KeyName) -> Result<
     };
     let (mut bar, mut names) = (Progress::new(client.output, "{bar:30} {elapsed} {msg}"), Vec::new());
     loop {
-        let all = ListVolumesRequest { without_segments: true, with_retained: true, ..Default::default() };
+        let all = ListVolumesRequest {
+            without_segments: true,
+            with_retained: true,
+            with_bin: true,
+            ..Default::default()
+        };
         let left = client.volumes(all, needs_it).await?;
         if left.is_empty() {
             break;

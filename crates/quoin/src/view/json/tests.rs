@@ -15,6 +15,7 @@ fn the_shape_of_a_volume() {
         keys(&json),
         [
             "attachment",
+            "bin",
             "comparison",
             "created",
             "csi_handle",

@@ -44,9 +44,16 @@ pub(crate) struct Volume {
     rolling_back: bool,
     role: &'static str,
     retained: bool,
+    bin: Option<Bin>,
     dependents: Vec<Dependent>,
     lost: Vec<damage::Range>,
     comparison: Option<damage::Comparison>,
+}
+
+#[derive(Serialize)]
+struct Bin {
+    deleted: Option<String>,
+    left_ms: u64,
 }
 
 #[derive(Serialize)]
@@ -291,6 +298,9 @@ impl From<&v1::Volume> for Volume {
             role: words::role(volume),
             rolling_back: volume.rollback.is_some() || volume.source.is_some_and(|source| source.mark != 0),
             retained: volume.retained,
+            bin: volume
+                .bin
+                .map(|bin| Bin { deleted: words::time(bin.deleted_unix_ms), left_ms: volume.bin_left_ms }),
             lost: damage::Range::lost(volume),
             comparison: damage::Comparison::of(volume),
             dependents: volume

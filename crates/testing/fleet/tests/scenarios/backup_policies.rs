@@ -32,6 +32,12 @@ pub(crate) fn after_hours(site: &mut Site, hours: i64) {
     site.until(&[0], false, |site| site.fleet.state().backups().pending().len() == 0);
 }
 
+/// Like [`after_hours`], but that time really passes.
+pub(crate) fn hours_later(site: &mut Site, hours: u32) {
+    site.fleet.managers.suspend(hours * 60 * MINUTE);
+    after_hours(site, 0);
+}
+
 pub(crate) fn objects(site: &Site, folder: &str) -> Vec<String> {
     site.objects.objects.keys().filter(|name| name.starts_with(folder)).cloned().collect()
 }
@@ -274,7 +280,7 @@ fn the_jobs_of_a_lost_repository_do_not_hold_up_the_policies_of_another() {
 }
 
 #[test]
-fn only_a_person_gives_up_the_backup_of_a_deleted_volume_to_a_replaced_repository() {
+pub(crate) fn only_a_person_gives_up_the_backup_of_a_deleted_volume_to_a_replaced_repository() {
     let mut site = on_monday();
     create(&mut site.fleet, "log", 3, None).unwrap();
     site.report(0);

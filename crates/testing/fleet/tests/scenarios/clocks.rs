@@ -1,6 +1,6 @@
 //! Nothing expires by a clock that is in doubt, and everything resumes once it is right.
 
-use crate::backup_policies::{after_hours, assert_no_problem, on_monday, to_main};
+use crate::backup_policies::{after_hours, assert_no_problem, hours_later, on_monday, to_main};
 use crate::lineage::{delete, named};
 use crate::movers::Site;
 use crate::policies::{HOUR_MS, MONDAY_MS, hourly, move_clocks, set};
@@ -39,7 +39,7 @@ fn move_leaders_clock(site: &mut Site, hours: i64) {
 }
 
 #[test]
-fn clocks_that_jump_by_years_cost_no_snapshot_and_no_backup() {
+pub(crate) fn clocks_that_jump_by_years_cost_no_snapshot_and_no_backup() {
     type Jump = fn(&mut Site, i64);
     let cases: [(Jump, i64); 3] = [(move_leaders_clock, -57), (move_leaders_clock, 10), (after_hours, -57)];
     for (policy, (jump, years)) in
@@ -71,7 +71,7 @@ fn the_backups_of_a_deleted_volume_do_not_expire_by_a_disputed_clock() {
     assert_says(&site.fleet, "is 365 d ahead of most others");
     move_leaders_clock(&mut site, -YEAR_HOURS);
     assert_eq!(site.names().len(), 1);
-    after_hours(&mut site, 3);
+    hours_later(&mut site, 3);
     assert_eq!(site.names().len(), 0);
 }
 

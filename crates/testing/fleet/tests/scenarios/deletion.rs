@@ -21,7 +21,7 @@ fn assert_kept(fleet: &mut Fleet, why: &str) {
 }
 
 #[test]
-fn a_silent_gateway_may_still_serve_clients_whoever_leads_and_however_long_it_takes() {
+pub(crate) fn a_silent_gateway_may_still_serve_clients_whoever_leads_and_however_long_it_takes() {
     let mut fleet = in_use();
     fleet.gateways[0].life = Life::CutOff;
     fleet.run(5 * SECOND);

@@ -88,7 +88,8 @@ fn a_failure_shows_until_a_drill_passes_or_the_volume_goes_and_damage_begins_one
 }
 
 #[test]
-fn a_drills_volume_is_not_filled_has_none_of_the_backups_labels_and_goes_with_its_pin_when_it_is_left() {
+pub(crate) fn a_drills_volume_is_not_filled_has_none_of_the_backups_labels_and_goes_with_its_pin_when_it_is_left()
+ {
     let mut site = with_backup(1);
     let mut request = to_new(&site, "drill");
     request.volume.as_mut().unwrap().labels = [(TEMPORARY_LABEL.into(), "true".into())].into();

@@ -128,7 +128,7 @@ fn an_ordinary_token_makes_no_machine_and_a_machines_token_nothing_else() {
 }
 
 #[test]
-fn a_machine_admits_and_removes_only_its_own_roles() {
+pub(crate) fn a_machine_admits_and_removes_only_its_own_roles() {
     let mut fleet = with_authorities(1);
     token(&mut fleet, 1, terms("", 3, 0));
     let own = join(&mut fleet, asking(1, "node", 10)).unwrap();

@@ -1,6 +1,6 @@
 //! The backups of deleted volumes.
 
-use crate::backup_policies::{after_hours, assert_no_problem, objects, on_monday, to_main};
+use crate::backup_policies::{after_hours, assert_no_problem, hours_later, objects, on_monday, to_main};
 use crate::lineage::*;
 use crate::movers::Site;
 use crate::policies::set;
@@ -26,7 +26,7 @@ fn under(policy: v1::Policy) -> Site {
 
 /// How many backups are left after so many more days.
 fn left_after(site: &mut Site, days: usize) -> usize {
-    (0..days).for_each(|_| after_hours(site, 24));
+    (0..days).for_each(|_| hours_later(site, 24));
     site.names().len()
 }
 
@@ -121,4 +121,27 @@ fn the_time_begins_again_for_a_group_when_one_of_its_volumes_is_restored() {
     assert_eq!(pins(&mut site), [], "nothing else keeps the backup of db");
     assert_eq!(left_after(&mut site, 3), 1);
     assert_eq!(left_after(&mut site, 2), 0);
+}
+
+#[test]
+pub(crate) fn a_jump_of_all_clocks_neither_hastens_the_expiry_nor_holds_it_up() {
+    const DECADE_HOURS: i64 = 87_600;
+    let mut site = under(for_days(1));
+    after_hours(&mut site, DECADE_HOURS);
+    delete(&mut site.fleet, "db");
+    after_hours(&mut site, DECADE_HOURS);
+    assert!(!site.names().is_empty());
+    after_hours(&mut site, -2 * DECADE_HOURS);
+    assert!(!site.names().is_empty());
+    assert_eq!(left_after(&mut site, 1), 0, "although the deletion is dated in the future");
+}
+
+#[test]
+fn the_backups_of_an_undeleted_volume_do_not_expire() {
+    let mut site = under(for_days(1));
+    bin::to_bin(&mut site.fleet, "db");
+    hours_later(&mut site, 12);
+    bin::undelete(&mut site.fleet, "db", "").unwrap();
+    assert_eq!(left_after(&mut site, 3), 1);
+    assert_eq!(last_event(&site.fleet, "backups_expired"), None);
 }

@@ -59,7 +59,7 @@ fn assert_given_up(fleet: &mut Fleet, words: &str) {
 }
 
 #[test]
-fn a_group_becomes_ready_as_a_whole_and_is_deleted_as_a_whole() {
+pub(crate) fn a_group_becomes_ready_as_a_whole_and_is_deleted_as_a_whole() {
     let mut fleet = start(SMALL);
     let request =
         v1::CreateSnapshotGroupRequest { volumes: names(&[3, 1, 2]), name: "a".to_owned(), no_wait: false };

@@ -72,9 +72,12 @@ pub(crate) fn delete_snapshot(fleet: &mut Fleet, volume: &str, name: &str) {
     fleet.call(v1::DeleteSnapshotRequest { volume: volume.to_owned(), name: name.to_owned() }).unwrap();
 }
 
+/// Deletes a volume without the bin.
 #[track_caller]
 pub(crate) fn delete(fleet: &mut Fleet, name: &str) {
-    fleet.call(v1::DeleteVolumeRequest { name: name.to_owned(), force: true, ..Default::default() }).unwrap();
+    fleet
+        .call(v1::DeleteVolumeRequest { name: name.to_owned(), force: true, now: true, ..Default::default() })
+        .unwrap();
 }
 
 pub(crate) fn cloning(name: &str, from: &str) -> v1::CloneVolumeRequest {

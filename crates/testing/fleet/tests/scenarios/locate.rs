@@ -63,7 +63,12 @@ fn only_what_is_deleted_is_not_found_and_an_id_never_finds_a_namesake() {
     assert_eq!(refusal(&mut fleet, former), (RefusalKind::NotFound, "snapshot_gone"));
 
     fleet
-        .call(v1::DeleteVolumeRequest { name: "volume-1".to_owned(), force: true, ..Default::default() })
+        .call(v1::DeleteVolumeRequest {
+            name: "volume-1".to_owned(),
+            force: true,
+            now: true,
+            ..Default::default()
+        })
         .unwrap();
     assert_eq!(refusal(&mut fleet, by_names()), (RefusalKind::NotFound, "volume_unknown"));
     assert_eq!(refusal(&mut fleet, namesake), (RefusalKind::NotFound, "volume_gone"));

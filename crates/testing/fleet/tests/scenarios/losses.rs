@@ -223,7 +223,7 @@ fn no_gateway_is_blamed_for_copies_that_a_salvage_leaves_unchecked() {
 }
 
 #[test]
-fn the_last_copy_outlives_whatever_is_tried_and_is_salvaged() {
+pub(crate) fn the_last_copy_outlives_whatever_is_tried_and_is_salvaged() {
     let mut fleet = with_volume(2, 1, 1);
     lose(&mut fleet, &[1]);
     lose(&mut fleet, &[2]);
@@ -291,7 +291,7 @@ fn a_move_that_is_given_up_after_its_source_was_lost_keeps_what_it_copied() {
 }
 
 #[test]
-fn a_salvage_takes_the_best_copy_marks_the_volume_and_gets_it_new_copies() {
+pub(crate) fn a_salvage_takes_the_best_copy_marks_the_volume_and_gets_it_new_copies() {
     let mut fleet = with_volume(5, 0, 3);
     lose(&mut fleet, &[1, 2]);
     assert!(salvage(&mut fleet, None).unwrap_err().message.contains("needs no salvage"));

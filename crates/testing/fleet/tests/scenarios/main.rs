@@ -5,6 +5,7 @@ mod answers;
 mod backup_policies;
 mod backups;
 mod balance;
+mod bin;
 mod causes;
 mod clocks;
 mod clones;

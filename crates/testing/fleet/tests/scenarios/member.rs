@@ -277,7 +277,7 @@ fn unwanted(group: &mut Group, created: &[u64], dropped: &[u64]) -> Vec<u64> {
 fn a_disk_learns_which_of_its_replicas_are_unwanted() {
     let mut group = Group::with_volume();
     assert_eq!(unwanted(&mut group, &[1, 2], &[]), [0; 0]);
-    let delete = v1::DeleteVolumeRequest { name: "v".to_owned(), ..v1::DeleteVolumeRequest::default() };
+    let delete = v1::DeleteVolumeRequest { name: "v".to_owned(), now: true, ..Default::default() };
     assert!(matches!(group.reply(Request::DeleteVolume(delete)), Reply::DeleteVolume(_)));
     assert_eq!(unwanted(&mut group, &[1], &[]), [0; 0], "it is still listed, as to be dropped");
     assert_eq!(unwanted(&mut group, &[], &[1]), [0; 0]);

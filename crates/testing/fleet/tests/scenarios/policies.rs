@@ -123,7 +123,7 @@ fn volumes_without_clients_are_skipped_and_not_late_until_a_client_returns() {
 }
 
 #[test]
-fn a_stricter_rule_deletes_two_for_each_new_snapshot() {
+pub(crate) fn a_stricter_rule_deletes_two_for_each_new_snapshot() {
     let mut fleet = start_on_monday(SMALL);
     set(&mut fleet, hourly(9));
     hours(&mut fleet, 5);
@@ -158,8 +158,11 @@ fn the_snapshots_of_policies_do_not_keep_the_volume_of_a_deleted_claim() {
     set(&mut fleet, hourly(2));
     fleet.run(15 * SECOND);
     assert_eq!([1, 2, 3].map(|volume| snapshots(&fleet, volume).len()), [1, 1, 2]);
-    let [first, others @ ..] =
-        [1, 2, 3].map(|id| v1::DeleteVolumeRequest { unused: volume(&fleet, id), ..Default::default() });
+    let [first, others @ ..] = [1, 2, 3].map(|id| v1::DeleteVolumeRequest {
+        unused: volume(&fleet, id),
+        now: true,
+        ..Default::default()
+    });
     fleet.call(first).unwrap();
     for delete in others {
         fleet.call(v1::RetainVolumeRequest { delete: Some(delete) }).unwrap();

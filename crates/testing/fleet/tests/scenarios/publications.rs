@@ -76,7 +76,7 @@ fn a_fence_waits_for_a_majority_and_another_leader_completes_it() {
 }
 
 #[test]
-fn nothing_that_clients_may_have_used_is_formatted() {
+pub(crate) fn nothing_that_clients_may_have_used_is_formatted() {
     use v1::Content::{Formatting, HandedOut};
     let mut fleet = start(Layout { attached: 1, ..USUAL });
     assert_eq!(publish(&mut fleet, 1, 2).unwrap_err().code, "volume_in_use");

@@ -67,7 +67,7 @@ fn nobody_is_told_to_pull_a_disk_while_another_machine_is_in_maintenance() {
 }
 
 #[test]
-fn the_disk_with_a_volumes_only_copy_is_not_given_up() {
+pub(crate) fn the_disk_with_a_volumes_only_copy_is_not_given_up() {
     let mut fleet = start(THREE);
     create(&mut fleet, "single", 1, None).unwrap();
     set_mode(&mut fleet, 1, Draining);
@@ -80,7 +80,8 @@ fn a_volume_that_is_deleted_before_it_is_refilled_leaves_nothing_behind() {
     let mut fleet = start(Layout { copy_time: MINUTE, ..THREE });
     set_mode(&mut fleet, 1, Draining);
     assert_eq!(start_with_new_disk(&mut fleet, 0), None);
-    let asked = v1::DeleteVolumeRequest { name: "volume-4".to_owned(), force: true, ..Default::default() };
+    let asked =
+        v1::DeleteVolumeRequest { name: "volume-4".to_owned(), force: true, now: true, ..Default::default() };
     fleet.ask(&Request::DeleteVolume(asked)).unwrap();
     fleet.until(MINUTE, |fleet| fleet.state().volumes().len() == 3);
 }

@@ -89,7 +89,7 @@ fn locate(site: &mut Site, volume: &str, id: quoin_types::SnapshotId) -> Result<
 }
 
 #[test]
-fn a_restored_volume_has_the_backups_settings_and_keeps_its_pin_until_it_is_full() {
+pub(crate) fn a_restored_volume_has_the_backups_settings_and_keeps_its_pin_until_it_is_full() {
     let mut site = with_backup(1);
     let mut request = to_new(&site, "new");
     request.volume.as_mut().unwrap().labels = [("tier".into(), "2".into())].into();
@@ -223,7 +223,7 @@ fn a_pin_waits_for_no_backup_and_fails_if_its_backup_is_not_listed() {
 }
 
 #[test]
-fn a_restore_in_place_is_a_rollback_with_the_same_guards() {
+pub(crate) fn a_restore_in_place_is_a_rollback_with_the_same_guards() {
     let mut site = with_backup(1);
     site.fleet.ask(&site.fleet.gateways[0].attach("db")).unwrap();
     let request = in_place(&site, "db");

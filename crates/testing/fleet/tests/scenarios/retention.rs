@@ -11,13 +11,13 @@ fn hold(snapshot: v1::SnapshotRef, hold: &str, release: bool) -> v1::HoldSnapsho
 /// Deletes `db` but not its snapshots, and returns its new name.
 fn retain(fleet: &mut Fleet) -> String {
     let id = named(fleet, "db").id;
-    let delete = Some(v1::DeleteVolumeRequest { name: "db".to_owned(), ..Default::default() });
+    let delete = Some(v1::DeleteVolumeRequest { name: "db".to_owned(), now: true, ..Default::default() });
     fleet.call(v1::RetainVolumeRequest { delete }).unwrap();
     format!("db~{id}")
 }
 
 #[test]
-fn a_needed_snapshot_is_hidden_frees_its_name_and_goes_with_its_last_need() {
+pub(crate) fn a_needed_snapshot_is_hidden_frees_its_name_and_goes_with_its_last_need() {
     let mut fleet = with_monday(SMALL);
     clone(&mut fleet, "test", "db@monday").unwrap();
     let id = fleet.call(hold(at("db@monday"), "backup", false)).unwrap().snapshot.unwrap().id;
@@ -103,7 +103,7 @@ fn a_retained_volume_is_trimmed_once_and_repaired_but_has_no_clients() {
 #[test]
 fn a_volume_is_only_retained_while_it_has_snapshots() {
     let mut fleet = with_monday(SMALL);
-    let unused = v1::DeleteVolumeRequest { unused: reference(&fleet, "db"), ..Default::default() };
+    let unused = v1::DeleteVolumeRequest { unused: reference(&fleet, "db"), now: true, ..Default::default() };
     assert_eq!(refusal(&mut fleet, unused.clone()), "has_snapshots");
     for _ in 0..2 {
         fleet.call(v1::RetainVolumeRequest { delete: Some(unused.clone()) }).unwrap();
@@ -126,7 +126,7 @@ fn the_mark_of_a_rollback_outlives_a_claim_and_can_be_restored() {
     let volume = named(&fleet, "db");
     let mark = &volume.snapshots[0].name;
     assert!(quoin_cluster::is_leftover(mark), "{mark}");
-    let unused = v1::DeleteVolumeRequest { unused: reference(&fleet, "db"), ..Default::default() };
+    let unused = v1::DeleteVolumeRequest { unused: reference(&fleet, "db"), now: true, ..Default::default() };
     assert_eq!(refusal(&mut fleet, unused.clone()), "has_snapshots");
     fleet.call(v1::RetainVolumeRequest { delete: Some(unused) }).unwrap();
     clone(&mut fleet, "db", &format!("db~{}@{mark}", volume.id)).unwrap();

@@ -30,7 +30,7 @@ fn set_awaits_leases(fleet: &mut Fleet, awaits: bool) {
 }
 
 #[test]
-fn a_rollback_ends_the_run_keeps_a_mark_and_can_be_undone() {
+pub(crate) fn a_rollback_ends_the_run_keeps_a_mark_and_can_be_undone() {
     let mut fleet = with_monday(SMALL);
     fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
     fleet.call(v1::ResizeVolumeRequest { name: "db".into(), size_bytes: 80 << 30 }).unwrap();

@@ -68,7 +68,7 @@ fn pins_and_notices_that_cannot_be_read_do_not_hide_the_backups() {
 }
 
 #[test]
-fn a_deletion_frees_space_at_once_unless_the_collection_is_blocked() {
+pub(crate) fn a_deletion_frees_space_at_once_unless_the_collection_is_blocked() {
     let mut site = with_backups(&["a", "b", "c"]);
     delete_backup(&mut site, "a");
     assert_eq!((site.names().len(), objects(&site, "data/").len()), (2, 2));
@@ -88,7 +88,7 @@ fn a_deletion_frees_space_at_once_unless_the_collection_is_blocked() {
 }
 
 #[test]
-fn the_series_of_a_deleted_volume_goes_except_for_what_is_pinned_and_is_then_forgotten() {
+pub(crate) fn the_series_of_a_deleted_volume_goes_except_for_what_is_pinned_and_is_then_forgotten() {
     let mut site = with_backups(&["a", "b"]);
     let (id, series) = (pin_first(&mut site), named_series(&site));
     assert_eq!(refusal(&mut site.fleet, v1::DeleteSeriesRequest { series }), "series_in_use");
@@ -136,7 +136,7 @@ fn the_series_of_a_dead_cluster_goes_without_touching_that_of_the_volume_with_th
 }
 
 #[test]
-fn a_head_that_is_lost_or_damaged_stops_all_jobs_until_it_is_repaired() {
+pub(crate) fn a_head_that_is_lost_or_damaged_stops_all_jobs_until_it_is_repaired() {
     for is_lost in [true, false] {
         let mut site = with_backups(&["a", "b", "c"]);
         let (highest, pack) = (objects(&site, "heads/").pop().unwrap(), objects(&site, "data/").remove(0));

@@ -129,7 +129,7 @@ fn is_split(site: &Site) -> bool {
 }
 
 #[test]
-fn a_standby_follows_with_one_snapshot_and_one_pin_and_compares_indexes() {
+pub(crate) fn a_standby_follows_with_one_snapshot_and_one_pin_and_compares_indexes() {
     let mut site = with_standby();
     let monday = site.listed()["monday"];
     begin_round(&mut site, "tuesday");
@@ -166,7 +166,7 @@ fn a_standby_follows_with_one_snapshot_and_one_pin_and_compares_indexes() {
 }
 
 #[test]
-fn a_planned_move_needs_the_final_backup() {
+pub(crate) fn a_planned_move_needs_the_final_backup() {
     let mut site = with_standby();
     let early = promoting(&mut site, &["copy"], "monday", false, false);
     assert_eq!(call(&mut site, early).unwrap_err().code, "not_final");
@@ -521,7 +521,7 @@ fn a_standby_grows_while_a_node_is_down_and_gets_the_missing_copy_later() {
 }
 
 #[test]
-fn an_existing_volume_grows_and_keeps_what_it_had_in_a_snapshot() {
+pub(crate) fn an_existing_volume_grows_and_keeps_what_it_had_in_a_snapshot() {
     let mut site = with_backup(1);
     let small = v1::CreateVolumeRequest { name: "copy".into(), size_bytes: 4096, ..Default::default() };
     site.fleet.call(small).unwrap();
@@ -589,4 +589,21 @@ fn restores_and_standbys_of_a_shared_volume_are_shared_and_guarded() {
         let volume = named(&site.fleet, name);
         assert!(volume.settings.shared && volume.access == quoin_cluster::Access::Guarded, "{name}");
     }
+}
+
+#[test]
+fn a_standby_rests_in_the_bin_and_follows_again_when_it_is_undeleted() {
+    let mut site = with_standby();
+    begin_round(&mut site, "tuesday");
+    let name = bin::to_bin(&mut site.fleet, "copy");
+    stall_fills(&mut site, false);
+    back_up(&mut site, "wednesday");
+    pass(&mut site, 3 * MINUTE);
+    assert_eq!(standby(&site, &name).reached.unwrap().backup.name, "monday");
+    assert_eq!(call(&mut site, v1::ListStandbysRequest {}).unwrap().standbys, []);
+    assert_no_problem(&site);
+    assert_eq!(promote(&mut site, &name, "wednesday"), Err("volume_in_bin"));
+
+    bin::undelete(&mut site.fleet, "copy", "").unwrap();
+    until_reached(&mut site, "copy", "wednesday");
 }

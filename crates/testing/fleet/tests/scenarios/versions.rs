@@ -84,11 +84,12 @@ fn a_leader_raises_an_old_state_before_it_answers() {
         // The messages take time, so that the steps can be seen.
         fleet.managers.network.faults.delay_ms = 200;
         fleet.until(MINUTE, |fleet| fleet.managers.leader().leads());
-        assert!(fleet.state().format() == Format::V8 && fleet.state().is_raised(), "{format:?}");
+        assert!(fleet.state().format() >= Format::BASE && fleet.state().is_raised(), "{format:?}");
         assert_eq!(*fleet.state().volumes(), volumes);
 
         fleet.managers.network.faults.delay_ms = 0;
         fleet.until(MINUTE, |fleet| is_healthy(fleet) && do_all_agree(fleet));
+        assert_eq!(fleet.state().format(), Format::NEWEST);
         assert_eq!(members(&fleet), [1, 2, 3], "nobody had to be readmitted");
         assert!(fleet.gateways[0].view().naming.is_some());
         fleet.call(lineage::cloning("test", "volume-2")).unwrap();

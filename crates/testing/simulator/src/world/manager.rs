@@ -31,6 +31,8 @@ const CALL_MAX: Nanos = 700 * MILLISECOND;
 const TRY_AGAIN: Nanos = 50 * MILLISECOND;
 /// How often a watcher receives news, while there may be any.
 const WATCH_EVERY: Nanos = 20 * MILLISECOND;
+/// Long enough for faults to meet a volume in the bin.
+const KEEP_IN_BIN: Duration = Duration::from_secs(1);
 /// How often most calls are tried.
 const ATTEMPTS_MAX: u64 = 6;
 
@@ -233,6 +235,7 @@ impl World {
             tick: TICK,
             heartbeat_interval: HEARTBEAT,
             replace_after: self.setup.replace_after,
+            keep_in_bin: KEEP_IN_BIN,
             naming: Default::default(),
             cluster_name: None,
             wall_clock: super::policy::wall_clock,

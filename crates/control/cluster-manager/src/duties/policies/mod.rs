@@ -210,15 +210,17 @@ impl Policies {
         };
         let standing = standing(view, policy, volumes);
         // Only one leader sees a snapshot become ready, and only once. If that is missed, the next one deletes two.
-        let believed_until = view.live.believed_until_unix_ms();
         if self.waits.get(job).is_some_and(|wait| newest > wait.newest) {
             self.waits.remove(job);
             // An earlier leader may have dated it.
             let is_believed = |volume: &&&Volume| {
-                policies::newest(policy, volume).is_some_and(|newest| newest.created_unix_ms < believed_until)
+                policies::newest(policy, volume)
+                    .is_some_and(|newest| view.live.believes(newest.created_unix_ms))
             };
             commands.extend(volumes.iter().filter(is_believed).flat_map(|volume| deletions(policy, volume)));
-        } else if standing == Standing::Blocked(Obstacle::TooMany) && believed_until > 0 {
+        } else if standing == Standing::Blocked(Obstacle::TooMany)
+            && view.live.believes(view.live.surroundings().unix_ms)
+        {
             // There is no next one then. This ends at the limit, so a wrong clock still cannot wipe out the history.
             let full = volumes.iter().filter(|volume| policies::has_too_many(view.state, policy, volume));
             commands.extend(full.flat_map(|volume| deletions(policy, volume)));

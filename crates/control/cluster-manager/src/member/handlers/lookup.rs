@@ -44,7 +44,7 @@ pub(super) fn visible_snapshot<'a>(
     wanted: Option<&v1::SnapshotRef>,
 ) -> Result<(&'a Volume, &'a Snapshot), Refused> {
     let (volume, snapshot) = snapshot_referred_to(state, wanted)?;
-    if snapshot.hidden {
+    if snapshot.hidden && !snapshot.is_imported() {
         let message = format!("snapshot `{}` of volume `{}` was deleted", snapshot.name, volume.name);
         let hint =
             "it is only kept for what already needs it; `quoin snapshot list` shows those that can be used";

@@ -4,6 +4,7 @@ pub(super) mod backups;
 mod capacity;
 pub(super) mod changes;
 pub(super) mod clones;
+pub(super) mod deletion;
 pub(super) mod drills;
 pub(super) mod encryption;
 pub(super) mod enrollment;

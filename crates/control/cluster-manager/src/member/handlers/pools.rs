@@ -74,7 +74,7 @@ fn check_room(view: &View<'_>, volume: &Volume, wanted: &Placement) -> Result<()
     let View { state, live, .. } = *view;
     let room_bytes = |node: &Node| match live.node_report(node) {
         _ if !is_expected(state, node) => 0,
-        Some(report) => report.space().room_bytes(Need::Move),
+        Some(report) => report.space().room_bytes(Need::Move).saturating_add(live.bin_bytes(node.id)),
         None => node.capacity_bytes,
     };
     let holders = &state.outline(volume).nodes;

@@ -103,7 +103,12 @@ fn with_recorded(
 }
 
 fn room_bytes(node: NodeId, cx: &Context<'_>) -> Option<u64> {
-    Some(cx.live.node_report(cx.state.nodes().get(&node)?)?.free_bytes())
+    Some(
+        cx.live
+            .node_report(cx.state.nodes().get(&node)?)?
+            .free_bytes()
+            .saturating_add(cx.live.bin_bytes(node)),
+    )
 }
 
 /// A fill that finds no room stops, and takes it from the writes of other volumes. It is not known in which segments the

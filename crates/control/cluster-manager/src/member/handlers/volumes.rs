@@ -1,4 +1,4 @@
-//! Requests to create, show, change and delete volumes.
+//! Requests to create, show and change volumes.
 //!
 //! Replicas are placed only on nodes that are online. A new leader has not heard from every node
 //! yet. It waits for the rest, even if the nodes it knows would be enough, because the others may be in
@@ -6,21 +6,16 @@
 //! has too little time left, the leader uses the nodes that are online, if there are enough.
 
 use super::encryption::with_key;
-use super::lookup::{
-    change_closed, changed_volume, id_of, referred_to, show, until_closed, until_unused, volume_of,
-};
-use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, capacity, pools};
+use super::lookup::{change_closed, changed_volume, id_of, referred_to, show, until_closed, volume_of};
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, capacity, deletion, pools};
 use crate::lists;
 use crate::view::excluded;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    CreateVolume, DeleteUnused, DeleteVolume, LimitVolume, ModifyVolume, RenameVolume, ResizeVolume,
-    RetainUnused, RetainVolume, changed_limits, check_unpublished,
+    CreateVolume, LimitVolume, ModifyVolume, RenameVolume, ResizeVolume, changed_limits,
 };
-use quoin_cluster::{
-    Candidate, Command, HasSettings, Outcome, Refusal, State, Volume, VolumeSettings, VolumeStage, rules,
-};
+use quoin_cluster::{Candidate, HasSettings, Refusal, State, Volume, VolumeSettings, VolumeStage, rules};
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use quoin_types::{IoLimits, VolumeId};
 use std::time::Duration;
@@ -40,7 +35,8 @@ pub(crate) fn get(request: &v1::GetVolumeRequest, cx: &Context<'_>) -> Next<v1::
             Some(volume) => referred_to(view.state, Some(volume))?,
             None => view.state.volume_called(&request.name)?,
         };
-        Ok(view.single_volume(volume))
+        let undo_ms = if volume.is_worth_the_bin() { deletion::bin_ms(cx) } else { 0 };
+        Ok(v1::Volume { undo_ms, ..view.single_volume(volume) })
     })
 }
 
@@ -203,59 +199,6 @@ pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Nex
             Ok(Step::propose(ResizeVolume { name, size_bytes, candidates }))
         }
     }
-}
-
-pub(crate) fn delete(request: &v1::DeleteVolumeRequest, cx: &mut Context<'_>) -> Next<v1::DeleteVolumeReply> {
-    delete_with(request, false, cx)
-}
-
-pub(crate) fn retain(request: &v1::RetainVolumeRequest, cx: &mut Context<'_>) -> Next<v1::DeleteVolumeReply> {
-    let request = request.delete.as_ref().ok_or_else(|| Refused::invalid("the request names no volume"))?;
-    delete_with(request, true, cx)
-}
-
-fn delete_with(
-    request: &v1::DeleteVolumeRequest,
-    keeps_snapshots: bool,
-    cx: &mut Context<'_>,
-) -> Next<v1::DeleteVolumeReply> {
-    let deleted = |_: Outcome, _: &Context<'_>| Ok(v1::DeleteVolumeReply {});
-    if request.unused.is_some() {
-        let volume = id_of(cx.state, request.unused.as_ref())?;
-        let command: Command =
-            if keeps_snapshots { RetainUnused { volume }.into() } else { DeleteUnused { volume }.into() };
-        return cx.propose(command, deleted);
-    }
-    let command = |expected_epoch| -> Command {
-        let name = request.name.clone();
-        match keeps_snapshots {
-            true => RetainVolume { name, expected_epoch }.into(),
-            false => DeleteVolume { name, expected_epoch }.into(),
-        }
-    };
-    if request.force && request.id != 0 {
-        return Err(Refused::invalid("a volume cannot be deleted both by force and by its id"));
-    }
-    if request.force {
-        return cx.propose(command(None), deleted);
-    }
-    // Without an id, it is never planned again, because the name may belong to another volume by then.
-    if let Trigger::Applied(Err(refusal)) = &cx.trigger
-        && request.id == 0
-    {
-        return Err(refusal.clone().into());
-    }
-    let plan = |cx: &mut Context<'_>| {
-        let volume = cx.state.volume_called(&request.name)?;
-        if ![0, volume.id.0].contains(&request.id) {
-            let message = format!("the name `{}` belongs to another volume now", volume.name);
-            return Err(Refused::precondition("volume_replaced", message, "check `quoin volume show`"));
-        }
-        check_unpublished(volume)?;
-        let wait = until_unused(volume, "disconnect its clients first, or delete it with --force", cx)?;
-        Ok(wait.unwrap_or(Step::Propose(command(Some(volume.epoch)))))
-    };
-    cx.change(plan, deleted)
 }
 
 /// The nodes that can get copies of a segment; `None` while it is worth waiting to learn more.

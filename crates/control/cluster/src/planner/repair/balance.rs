@@ -134,7 +134,10 @@ fn move_one(
     let mut tended = BTreeMap::new();
     for size in considered(situation, source) {
         let (id, Some(volume)) = (size.segment, state.volumes().get(&size.segment.volume)) else { continue };
-        let Some(segment) = volume.usable_segments().get(id.index as usize).filter(|_| !volume.deleting)
+        let Some(segment) = volume
+            .usable_segments()
+            .get(id.index as usize)
+            .filter(|_| !volume.deleting && !volume.is_in_bin())
         else {
             continue;
         };

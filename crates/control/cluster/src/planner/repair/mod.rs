@@ -3,7 +3,8 @@
 //! than others.
 //!
 //! A node is *lost* when it has been absent or faulty for `replace_after`, or when its operator drains it in that time.
-//! The most endangered segments come first, and repairs before moves. Changes in progress are read from the state, so
+//! The most endangered segments come first, repairs before moves, and the bin last.
+//! Changes in progress are read from the state, so
 //! the next leader continues within the same limits.
 
 mod balance;
@@ -128,6 +129,7 @@ struct Task<'a> {
     why: Why,
     /// How many more copies it can lose before clients have to wait.
     spare: usize,
+    is_expendable: bool,
     volume: &'a Volume,
     at: SegmentAt,
     segment: &'a Segment,
@@ -159,8 +161,9 @@ pub fn plan(state: &State, situation: &Situation<'_>) -> Plan {
     stuck::abort(state, situation, &needs, &mut plan);
     let is_busy =
         plan.outage.is_some() || needs.keys().any(|id| stuck::makes_progress(state, situation, *id));
+    let is_urgent = |task: &Task<'_>| task.why != Why::Drained && !task.is_expendable;
     let (repairs, moves): (Vec<Task<'_>>, _) =
-        tasks(state, situation, needs, &mut plan).into_iter().partition(|task| task.why != Why::Drained);
+        tasks(state, situation, needs, &mut plan).into_iter().partition(is_urgent);
     plan.begin_all(state, situation, repairs, &mut places);
     places.begin_moves();
     plan.begin_all(state, situation, moves, &mut places);
@@ -346,6 +349,8 @@ fn tasks<'a>(
 ) -> Vec<Task<'a>> {
     let volumes: BTreeSet<VolumeId> = needs.keys().map(|id| id.volume).collect();
     let volumes = volumes.iter().filter_map(|id| state.volumes().get(id));
+    let expendable: BTreeSet<VolumeId> =
+        volumes.clone().filter(|volume| state.is_expendable(volume)).map(|volume| volume.id).collect();
     let tended: BTreeSet<VolumeId> =
         volumes.filter(|volume| situation.gateways.can_copy(volume)).map(|volume| volume.id).collect();
     let mut tasks = Vec::new();
@@ -368,10 +373,13 @@ fn tasks<'a>(
                 plan.note(why, &leaving, Outlook::Rebuilding);
                 plan.completing.extend((why == Why::Shrunk).then_some(volume.id));
             }
-            Some(spare) => tasks.push(Task { why, spare, volume, at, segment, leaving }),
+            Some(spare) => {
+                let is_expendable = expendable.contains(&volume.id);
+                tasks.push(Task { why, spare, is_expendable, volume, at, segment, leaving });
+            }
         }
     }
-    tasks.sort_by_key(|task| (task.spare, task.volume.id, task.at.index));
+    tasks.sort_by_key(|task| (task.is_expendable, task.spare, task.volume.id, task.at.index));
     tasks
 }
 

@@ -23,6 +23,7 @@ pub(super) fn volumes<'a>(state: &'a State, situation: &Situation<'_>) -> Vec<(&
         let could_use_more = |id: &&_| {
             let outline = &state.index.outlines[*id];
             outline.stage == VolumeStage::Ready
+                && !state.index.bin.contains(*id)
                 && outline.crowded_into[index].is_some_and(|used| used < available)
         };
         if available > 1 {

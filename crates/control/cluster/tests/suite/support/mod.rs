@@ -133,8 +133,9 @@ fn volumes() -> impl Strategy<Value = Command> {
             ..Default::default()
         })
     });
-    let delete = (name(), prop::option::of((0..4_u64).prop_map(Epoch)))
-        .prop_map(|(name, expected_epoch)| Command::DeleteVolume(DeleteVolume { name, expected_epoch }));
+    let delete = (name(), prop::option::of((0..4_u64).prop_map(Epoch))).prop_map(|(name, expected_epoch)| {
+        Command::DeleteVolume(DeleteVolume { name, expected_epoch, bin_ms: 0 })
+    });
     let resize = (name(), size()).prop_map(|(name, size_bytes)| {
         Command::ResizeVolume(ResizeVolume { name, size_bytes, candidates: candidates(1..=4) })
     });

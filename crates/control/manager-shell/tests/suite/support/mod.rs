@@ -92,6 +92,7 @@ impl TestCluster {
             tick: TICK,
             heartbeat_interval: HEARTBEAT,
             replace_after: Duration::from_secs(600),
+            keep_in_bin: Duration::from_secs(86_400),
             naming: Default::default(),
             cluster_name: None,
             ca: Vec::new(),
@@ -205,7 +206,7 @@ pub(crate) async fn get(managers: &Managers, name: &str) -> Result<v1::Volume, S
 }
 
 pub(crate) async fn delete(managers: &Managers, name: &str, force: bool) -> Result<(), Status> {
-    let request = v1::DeleteVolumeRequest { name: name.to_owned(), force, ..Default::default() };
+    let request = v1::DeleteVolumeRequest { name: name.to_owned(), force, now: true, ..Default::default() };
     managers.cluster(async |mut client| client.delete_volume(request.clone()).await.map(drop)).await
 }
 

@@ -121,7 +121,8 @@ impl Returns {
         let (_, listing) = self.listings.next(managers, &claim.repository, &volume.name).await?;
         let listed = listing.as_deref().map_err(Status::unavailable)?;
         let Some(winner) = race.lost_to(&rivals, listed).map_err(waits)? else { return Ok(()) };
-        let unused = api::DeleteVolumeRequest { unused: Some(volume.reference()), ..Default::default() };
+        let unused =
+            api::DeleteVolumeRequest { unused: Some(volume.reference()), now: true, ..Default::default() };
         ask!(managers, delete_volume, unused).await?;
         Err(Status::unavailable(format!(
             "the claim is restored again, because volume {} of its group has got another instant",

@@ -90,6 +90,8 @@ fn copies(t: &mut Trial) {
     }
     t.ok(request!(AbortChangeRequest, volume: "idle"));
     t.ok(request!(DeleteVolumeRequest, name: "idle"));
+    t.ok(request!(UndeleteVolumeRequest, name: "idle"));
+    t.ok(request!(DeleteVolumeRequest, name: "idle", now: true));
 }
 
 /// Opens a volume on the server that is there, and returns the epoch.
