@@ -31,7 +31,15 @@ fn snapshots(plugin: &Controller, source: &str) -> Vec<String> {
     entries.into_iter().map(|entry| entry.snapshot.unwrap().snapshot_id).collect()
 }
 
+fn empty_the_bin(roles: &Roles) {
+    let all = roles.json(&["volume", "list", "--all"]);
+    for volume in all["volumes"].as_array().unwrap().iter().filter(|one| !one["bin"].is_null()) {
+        roles.quoin(&["volume", "delete", volume["name"].as_str().unwrap(), "--now"]).ok();
+    }
+}
+
 fn until_nothing_is_left(roles: &Roles) {
+    empty_the_bin(roles);
     until("all volumes to be gone", PATIENCE, || {
         let all = roles.try_json(&["volume", "list", "--all"])?;
         if all["volumes"] == serde_json::json!([]) { Ok(()) } else { Err(all.to_string()) }
@@ -93,12 +101,56 @@ fn claims_are_cloned_and_restored_even_after_their_source_is_deleted() {
     assert_eq!(snapshots(&plugin, &id), Vec::<String>::new());
     assert_eq!(first_block(&copy.volume_id, "copy"), [2; 4096]);
     plugin.delete(&copy.volume_id).unwrap();
+    empty_the_bin(&roles);
     until("the full clone to be all that is left", PATIENCE, || {
         let all = roles.try_json(&["volume", "list", "--all"])?;
         if all["volumes"].as_array().unwrap().len() == 1 { Ok(()) } else { Err(all.to_string()) }
     });
     assert_eq!(restore(at_least(2 * SIZE)).unwrap(), restored, "a retry");
     assert_eq!(first_block(&restored.volume_id, "restored"), [1; 4096]);
+}
+
+#[test]
+fn a_deleted_claim_can_be_undeleted_and_an_imported_snapshot_outlasts_its_policy() {
+    let (roles, plugin, gateway, id, mut live) = with_volume();
+    let run = |line: &str| roles.json(&Vec::from_iter(line.split(' ')));
+    run("policy set hourly --prefix db --every 1h --keep 1");
+    let taken = until("the policy's snapshot", PATIENCE, || {
+        let taken =
+            roles.try_json(&["snapshot", "list", "db"])?["snapshots"].get(0).cloned().unwrap_or_default();
+        if taken["state"] == "ready" { Ok(taken) } else { Err(taken.to_string()) }
+    });
+    let snapshot = format!("{id}.{}", taken["id"]);
+    let is_listed = || {
+        let request = ListSnapshotsRequest { snapshot_id: snapshot.clone(), ..Default::default() };
+        !call(plugin.client().list_snapshots(request)).unwrap().entries.is_empty()
+    };
+    assert!(is_listed(), "this is how Kubernetes imports it");
+    run("policy delete hourly --yes");
+    run(&format!("snapshot delete db {}", taken["name"].as_str().unwrap()));
+    live.write_fua(0, &[2; 4096]).unwrap();
+    drop(live);
+    plugin.unpublish(&id, "gateway-a").unwrap();
+    let first_block = |id: &str, name| {
+        plugin.publish(id, "gateway-a", &block()).unwrap();
+        let data = Nbd::open(gateway, name).unwrap().read(0, 4096).unwrap();
+        plugin.unpublish(id, "gateway-a").unwrap();
+        data
+    };
+
+    plugin.delete(&id).unwrap();
+    assert_eq!(run("volume undelete db")["guarded"], true);
+    assert_eq!(first_block(&id, "db"), [2; 4096]);
+
+    plugin.delete(&id).unwrap();
+    empty_the_bin(&roles);
+    assert!(is_listed());
+    let restored = plugin.create_from("restored", SIZE, &block(), &snapshot).unwrap().volume_id;
+    assert_eq!(first_block(&restored, "restored"), [1; 4096]);
+    plugin.delete_snapshot(&snapshot).unwrap();
+    assert!(!is_listed());
+    plugin.delete(&restored).unwrap();
+    until_nothing_is_left(&roles);
 }
 
 #[test]

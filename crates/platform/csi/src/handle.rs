@@ -111,7 +111,7 @@ impl SnapshotHandle {
     /// Asks the managers for the snapshot.
     pub(crate) async fn get(self, managers: &Managers) -> Result<Snapshot, Status> {
         Some(self.get_even_if_hidden(managers).await?)
-            .filter(|found| !found.hidden)
+            .filter(crate::imports::is_offered)
             .ok_or_else(|| self.not_found())
     }
 

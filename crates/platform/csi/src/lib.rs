@@ -11,6 +11,7 @@ pub mod controller;
 mod deadline;
 mod handle;
 mod identity;
+pub mod imports;
 pub mod node;
 mod server;
 

@@ -4,6 +4,7 @@
 //!
 //! One that is imported as a VolumeSnapshot does not count. Only the API server knows that, so the managers cannot do
 //! this. Before a deletion there is some time in which it can still be imported. A new operator starts counting again.
+//! The same look keeps the holds on [imported snapshots](quoin_csi::imports) up to date.
 
 use crate::api::{EVENT_CHARS_MAX, Reason};
 use crate::metrics::LEFTOVERS;
@@ -12,10 +13,11 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::ListParams;
 use quoin_api::v1::{Snapshot, Volume};
 use quoin_cluster::is_leftover;
+use quoin_csi::imports::{could_expire, import_hold, is_imported};
 use quoin_csi::returning::{RETURNS_LABEL, is_deletion_snapshot};
 use quoin_csi::{DELETED_LABEL, DRIVER, SnapshotHandle, VolumeHandle};
 use quoin_types::SnapshotId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How many pauses between looks make up the time for which a leftover is kept.
@@ -56,19 +58,32 @@ pub(crate) async fn run(operator: &Operator<'_>) {
 
 async fn look(operator: &Operator<'_>, known: &mut Leftovers) -> Result<()> {
     let mut found = Leftovers::new();
-    for volume in operator.storage.retained_volumes().await? {
-        for snapshot in volume.snapshots.iter().filter(|snapshot| may_go(&volume, snapshot)) {
+    // An import has its content before its hold, so the contents must be listed last.
+    let volumes = operator.storage.volumes_with_snapshots().await?;
+    let mut holds = Vec::new();
+    for volume in &volumes {
+        for snapshot in &volume.snapshots {
             let handle =
                 SnapshotHandle { volume: volume.reference().into(), snapshot: SnapshotId(snapshot.id) };
-            let handle = handle.to_string();
-            let pauses = known.get(&handle).map_or(0, |before| before.pauses + 1);
-            found.insert(
-                handle,
-                Leftover { volume: volume.name.clone(), name: snapshot.name.clone(), pauses },
-            );
+            if is_imported(snapshot) || could_expire(snapshot) {
+                holds.push((handle, is_imported(snapshot)));
+            } else if may_go(volume, snapshot) {
+                let handle = handle.to_string();
+                let pauses = known.get(&handle).map_or(0, |before| before.pauses + 1);
+                let leftover = Leftover { volume: volume.name.clone(), name: snapshot.name.clone(), pauses };
+                found.insert(handle, leftover);
+            }
         }
     }
-    spare_imported(operator, &mut found).await?;
+    if !found.is_empty() || !holds.is_empty() {
+        let imported = imported(operator).await?;
+        found.retain(|handle, _| !imported.contains(handle));
+        for (handle, is_held) in holds {
+            if is_held != imported.contains(&handle.to_string()) {
+                operator.storage.hold_snapshot(import_hold(handle, is_held)).await?;
+            }
+        }
+    }
     *known = found;
     let unplanned = Vec::from_iter(known.values().filter(|one| is_leftover(&one.name)));
     operator.metrics.leftovers.set(unplanned.len() as i64);
@@ -127,25 +142,23 @@ fn may_go(volume: &Volume, snapshot: &Snapshot) -> bool {
         && volume.labels.get(DELETED_LABEL) == Some(&VolumeHandle::from(volume.reference()).to_string())
 }
 
-/// Takes out those that a VolumeSnapshotContent names. This does not accept a stale list from the server's cache.
-async fn spare_imported(operator: &Operator<'_>, found: &mut Leftovers) -> Result<()> {
+/// The handles that VolumeSnapshotContents name. This does not accept a stale list from the server's cache.
+async fn imported(operator: &Operator<'_>) -> Result<BTreeSet<String>> {
     let contents = operator.kubernetes.snapshot_contents();
     let mut params = ListParams::default().limit(PAGE_CONTENTS);
-    while !found.is_empty() {
+    let mut handles = BTreeSet::new();
+    loop {
         let page = match operator.kubernetes.retry(async || contents.list(&params).await).await {
             // The cluster has no API for snapshots.
             Err(Error::Refused(status)) if status.code == 404 && params.continue_token.is_none() => break,
             page => page?,
         };
-        for content in &page.items {
-            if let Some(handle) = content.data["spec"]["source"]["snapshotHandle"].as_str() {
-                found.remove(handle);
-            }
-        }
+        let named = page.items.iter().filter_map(|one| one.data["spec"]["source"]["snapshotHandle"].as_str());
+        handles.extend(named.map(str::to_owned));
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => params = params.continue_token(&token),
             None => break,
         }
     }
-    Ok(())
+    Ok(handles)
 }

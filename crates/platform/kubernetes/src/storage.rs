@@ -54,8 +54,11 @@ pub trait Storage {
     /// The health of all volumes that have a claim.
     async fn health(&self) -> Result<Vec<VolumeHealth>>;
 
-    /// The volumes that are deleted, and only kept for their snapshots.
-    async fn retained_volumes(&self) -> Result<Vec<v1::Volume>>;
+    /// The volumes that have snapshots, including those that are deleted and only kept for them.
+    async fn volumes_with_snapshots(&self) -> Result<Vec<v1::Volume>>;
+
+    /// Places or releases a hold on a snapshot, if that exists.
+    async fn hold_snapshot(&self, request: v1::HoldSnapshotRequest) -> Result<()>;
 
     /// Deletes a snapshot, if it exists.
     async fn delete_snapshot(&self, volume: &str, name: &str) -> Result<()>;
@@ -137,10 +140,17 @@ impl Storage for Managers {
         self.volumes(query).map_ok(|volume| quoin_csi::controller::health(&volume)).try_collect().await
     }
 
-    async fn retained_volumes(&self) -> Result<Vec<v1::Volume>> {
+    async fn volumes_with_snapshots(&self) -> Result<Vec<v1::Volume>> {
         let query =
             v1::ListVolumesRequest { without_segments: true, with_retained: true, ..Default::default() };
-        self.volumes(query).try_filter(|volume| ready(volume.retained)).try_collect().await
+        self.volumes(query).try_filter(|volume| ready(!volume.snapshots.is_empty())).try_collect().await
+    }
+
+    async fn hold_snapshot(&self, request: v1::HoldSnapshotRequest) -> Result<()> {
+        match quoin_rpc::ask!(self, hold_snapshot, request).await {
+            Err(status) if status.code() == Code::NotFound => Ok(()),
+            held => held.map(drop),
+        }
     }
 
     async fn delete_snapshot(&self, volume: &str, name: &str) -> Result<()> {

@@ -3,6 +3,7 @@
 use super::lists::Page;
 use super::parameters::check_keys;
 use super::{ask, backups, if_found, names, refused_with};
+use crate::imports::{could_expire, import_hold, is_imported, is_offered};
 use crate::v1::*;
 use crate::{BackupHandle, Deadline, SnapshotHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
@@ -83,6 +84,10 @@ pub(super) async fn delete(
 pub(super) async fn remove(managers: &Managers, id: &str) -> Result<()> {
     // The volume gets another name if it is deleted meanwhile, so only its id can prove that the snapshot is gone.
     while let Some((volume, snapshot)) = find(managers, id).await? {
+        if is_imported(&snapshot) {
+            ask!(managers, hold_snapshot, import_hold(handle_of(&volume, &snapshot), true)).await?;
+            continue;
+        }
         let named = api::DeleteSnapshotRequest { volume: volume.name, name: snapshot.name };
         if if_found(ask!(managers, delete_snapshot, named).await)?.is_some() {
             break;
@@ -101,15 +106,28 @@ pub(super) async fn get(managers: &Managers, request: GetSnapshotRequest) -> Res
 async fn snapshot_or_backup(managers: &Managers, id: &str) -> Result<Option<Snapshot>> {
     match BackupHandle::parse(id) {
         Some(handle) => backups::find(managers, &handle).await,
-        None => Ok(find(managers, id).await?.map(|(volume, one)| describe(volume.reference().into(), &one))),
+        None => import(managers, id).await,
     }
+}
+
+/// Kubernetes asks for a snapshot that it has not made when that is imported. It must not expire once it is reported ready.
+async fn import(managers: &Managers, id: &str) -> Result<Option<Snapshot>> {
+    let Some((volume, snapshot)) = find(managers, id).await? else { return Ok(None) };
+    if could_expire(&snapshot) {
+        ask!(managers, hold_snapshot, import_hold(handle_of(&volume, &snapshot), false)).await?;
+    }
+    Ok(Some(describe(volume.reference().into(), &snapshot)))
+}
+
+fn handle_of(volume: &api::Volume, snapshot: &api::Snapshot) -> SnapshotHandle {
+    SnapshotHandle { volume: volume.reference().into(), snapshot: SnapshotId(snapshot.id) }
 }
 
 async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api::Snapshot)>> {
     let Some(handle) = SnapshotHandle::parse(required(id, "snapshot_id")?) else { return Ok(None) };
     let Some(volume) = if_found(handle.volume.get_even_if_retained(managers).await)? else { return Ok(None) };
     let snapshot =
-        volume.snapshots.iter().find(|known| known.id == handle.snapshot.0 && !known.hidden).cloned();
+        volume.snapshots.iter().find(|known| known.id == handle.snapshot.0 && is_offered(known)).cloned();
     Ok(snapshot.map(|snapshot| (volume, snapshot)))
 }
 
@@ -143,7 +161,7 @@ async fn of_all(managers: &Managers, page: Page) -> Result<(Vec<Snapshot>, u64)>
 async fn of_volume(managers: &Managers, source: &str, page: Page) -> Result<(Vec<Snapshot>, u64)> {
     let Some(source) = VolumeHandle::parse(source) else { return Ok(Default::default()) };
     let volume = if_found(source.get_even_if_retained(managers).await)?.unwrap_or_default();
-    let mut rest = volume.snapshots.iter().filter(|one| one.id > page.after && !one.hidden);
+    let mut rest = volume.snapshots.iter().filter(|one| one.id > page.after && is_offered(one));
     let snapshots = rest.by_ref().take(page.size).map(|one| describe(source, one)).collect();
     Ok((snapshots, rest.next().map_or(0, |one| one.id - 1)))
 }

@@ -151,3 +151,30 @@ async fn the_snapshot_from_which_a_claim_can_return_goes_after_a_day_without_bei
     world.operating(script).await;
     assert_eq!(world.event(DRIVER, "LeftoverSnapshots"), None);
 }
+
+#[tokio::test]
+async fn a_policys_snapshot_is_held_for_as_long_as_it_is_imported() {
+    let scheduled = |id, holds: &[&str]| {
+        let (policy, holds) = ("hourly".to_owned(), holds.iter().map(ToString::to_string).collect());
+        let state = quoin_api::v1::SnapshotState::Ready.into();
+        Volume {
+            id,
+            snapshots: vec![Snapshot { id, policy, holds, state, ..Snapshot::default() }],
+            ..Volume::default()
+        }
+    };
+    let held = quoin_cluster::rules::IMPORT_HOLD;
+    let world = world(vec![
+        scheduled(1, &[]),
+        scheduled(2, &[held]),
+        scheduled(3, &[held, "audit"]),
+        scheduled(4, &[]),
+    ])
+    .await;
+    import(&world, "before-the-upgrade", 1);
+    import(&world, "wanted", 2);
+    world.operating(async { assert_eq!(deleted_after(&world, 2).await, [""; 0]) }).await;
+    let holds =
+        Vec::from_iter(world.managers.retained.borrow().iter().map(|one| one.snapshots[0].holds.join(" ")));
+    assert_eq!(holds, [held, held, "audit", ""]);
+}

@@ -88,15 +88,7 @@ fn report(args: &Args, volume: &Volume, snapshot: &Snapshot) -> Report {
     ];
     let mut text = format!("# Deleting these objects does not delete {}@{}.\n", volume.name, snapshot.name);
     if !snapshot.policy.is_empty() {
-        text +=
-            &format!("# Nor do they keep policy {} from deleting it, so restore it soon.\n", snapshot.policy);
-    }
-    if !volume.retained && !snapshot.policy.is_empty() {
-        // Nobody would see a comment, because the objects usually go straight to `kubectl`.
-        eprintln!(
-            "warning: {}@{} is deleted with its volume's claim: keep that until the new claim is bound",
-            volume.name, snapshot.name
-        );
+        text += &format!("# They keep it from expiring under policy {}.\n", snapshot.policy);
     }
     objects::report(text, &all)
 }

@@ -135,7 +135,17 @@ impl Storage for Managers {
         Ok(self.health.borrow().clone())
     }
 
-    async fn retained_volumes(&self) -> Result<Vec<Volume>> {
+    async fn hold_snapshot(&self, request: quoin_api::v1::HoldSnapshotRequest) -> Result<()> {
+        let mut volumes = self.retained.borrow_mut();
+        let snapshots = volumes.iter_mut().flat_map(|volume| &mut volume.snapshots);
+        for snapshot in snapshots.filter(|one| one.id == request.snapshot.as_ref().unwrap().id) {
+            snapshot.holds.retain(|hold| *hold != request.hold);
+            snapshot.holds.extend((!request.release).then(|| request.hold.clone()));
+        }
+        Ok(())
+    }
+
+    async fn volumes_with_snapshots(&self) -> Result<Vec<Volume>> {
         self.retained_reads.update(|reads| reads + 1);
         Ok(self.retained.borrow().clone())
     }
