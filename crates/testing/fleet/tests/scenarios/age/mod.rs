@@ -1,5 +1,5 @@
 //! A cluster grows old: hourly snapshots, nightly backups, a standby, passing claims and Kubernetes nodes, and each month
-//! a new disk and a reboot of every machine. Once the policies keep all that they will, nothing may grow any more.
+//! a new disk, wrong clocks and a reboot of every machine. Once the policies keep all that they will, nothing may grow any more.
 //!
 //! When an hour's work is done, the rest of it is skipped as if all machines were suspended together. The wall clocks
 //! and the monotonic ones jump, so schedules, retention and expiry see all the time. Cluster time leaves the jump out,
@@ -8,6 +8,7 @@
 //! longer, and neither occurs here.
 
 mod claims;
+mod clocks;
 mod figures;
 mod machines;
 
@@ -199,6 +200,7 @@ impl Cluster {
     /// Returns the figures from before the reboot, which would hide what only grows in memory.
     fn month(&mut self, span: &Span) -> Figures {
         self.replace_disk();
+        self.have_wrong_clocks();
         for _ in 0..span.days_per_month * 24 {
             self.next_hour();
             if self.hour.is_multiple_of(span.hours_between_claims) {
