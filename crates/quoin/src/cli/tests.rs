@@ -140,3 +140,36 @@ fn a_snapshot_is_named_in_one_word_or_in_two() {
     }
     assert_same("snapshot create db --no-wait monday", "snapshot create db@monday --no-wait");
 }
+
+/// A new command fails this until it is in the manual's table with its guard, or is listed here.
+#[test]
+fn every_command_is_harmless_or_in_the_table_of_what_destroys_data() {
+    const MANUAL: &str = include_str!("../../../../docs/reference/destruction.md");
+    const HARMLESS: &str = "status, events, top, console login, alerts test, alerts run, dev start, dev stop, dev kill, init, \
+        join, disk check, disk dump, disk inventory, volume create, volume list, volume show, volume why-slow, volume verify, \
+        volume undelete, volume resize, volume rename, volume flatten, volume demote, volume limit, volume rewrap, \
+        volume publish, volume unpublish, volume detach, volume hand-over, volume clear-reservations, volume move, \
+        volume spread, volume abort-change, snapshot create, snapshot list, snapshot hold, policy list, policy show, \
+        policy delete, quota list, quota set, quota remove, quota overcommit, umount, attach, detach, devices, backup create, \
+        backup list, backup drill, backup jobs, backup init, backup key add, backup key list, backup serve, backup check, \
+        standby list, standby dismiss, drill, node list, node show, node label, node cordon, node uncordon, node drain, \
+        node maintenance, node clear-errors, manager list, manager add, manager replace, manager remove, \
+        manager transfer-leader, cluster rename, cluster usage, login, token create, token list, token delete, identity init, \
+        identity list, identity revoke, identity require, identity rotate-ca, key generate, cluster-manager, storage-node, \
+        gateway list, gateway forget, mover, attach-daemon, csi controller, csi node, csi operator, csi manifest, csi zone, \
+        csi ca, support-bundle, completions";
+    let rows =
+        MANUAL.split("## By the leader").next().unwrap().lines().filter_map(|row| row.split('|').nth(2));
+    let destructive = rows.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    let mut entered: Vec<&str> = HARMLESS.split(", ").chain(destructive).collect();
+    let (mut all, mut left) = (Vec::new(), vec![(program(), String::new())]);
+    while let Some((command, path)) = left.pop() {
+        let below = command.get_subcommands().filter(|one| one.get_name() != "help");
+        let below = Vec::from_iter(below.map(|one| (one.clone(), format!("{path} {}", one.get_name()))));
+        all.extend(below.is_empty().then(|| path.trim_start().to_owned()));
+        left.extend(below);
+    }
+    all.sort_unstable();
+    entered.sort_unstable();
+    assert_eq!(all, entered);
+}

@@ -14,6 +14,7 @@ mod cluster_name;
 mod consensus;
 mod delays;
 mod deletion;
+mod destruction;
 mod disasters;
 mod disk_errors;
 mod drills;

@@ -117,9 +117,14 @@ impl Trial {
     fn ok<M: Method + Clone>(&mut self, request: M) -> M::Reply {
         let method = request.clone().into().method();
         self.called.insert(method);
+        let before = destruction::holdings(&self.site.fleet);
         for request in std::iter::repeat_n(request, 3) {
             match restores::call(&mut self.site, request) {
-                Ok(reply) => return reply,
+                Ok(reply) => {
+                    let is_kept = destruction::holdings(&self.site.fleet).is_superset(&before);
+                    assert!(is_kept || !destruction::is_harmless(method), "{method} is not harmless");
+                    return reply;
+                }
                 Err(refused) => assert_eq!(refused.code, "pin_pending", "{method}: {refused:?}"),
             }
             self.until(|site| pin_jobs(site) == 0);
