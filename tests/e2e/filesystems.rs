@@ -1,6 +1,8 @@
 //! Storage nodes on real ext4 and XFS, over a device that fails. These tests also keep the simulator's model of a disk
 //! true to Linux.
 
+mod lost_writes;
+
 use crate::PATIENCE;
 use quoin_disk::{Dir, MemDir, OpenMode, OsDir};
 use quoin_e2e::failing_disk::{FailingDisk, Fault};

@@ -101,6 +101,14 @@ fn a_client_gets_only_what_its_rule_allows_and_only_while_it_does() {
     until_disconnected(&mut snapshot);
     writer.write_fua(0, &[8; 512]).unwrap();
 
+    allow(&roles, &format!("{LOOPBACK}\nwrite_back = true"));
+    let mut cached = Nbd::open(gateway, "vol1").unwrap();
+    let mut only_reads = Nbd::open(gateway, "vol1+ro").unwrap();
+    allow(&roles, LOOPBACK);
+    until_disconnected(&mut cached);
+    only_reads.read(0, 512).unwrap();
+    writer.flush().unwrap();
+
     allow(&roles, &format!("{LOOPBACK}\nread_only = true"));
     let mut reader = Nbd::open(gateway, "vol1").unwrap();
     assert!(matches!(reader.write(0, &[9; 512]), Err(NbdError::Answer(EPERM))));

@@ -8,7 +8,7 @@ pub use blocks::Image;
 
 use crate::dev::PATIENCE;
 use crate::fuse::{FuseFile, loop_device};
-use crate::{Background, program, run, until};
+use crate::{Background, processes, program, run, until};
 use cache::Cache;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -50,7 +50,7 @@ pub struct FailingDisk {
     filesystem: &'static str,
     device: String,
     _handle: File,
-    _server: Background,
+    server: Background,
     dir: TempDir,
 }
 
@@ -70,7 +70,7 @@ impl FailingDisk {
         let mut server = Background::start_with_stderr(&mut command, Stdio::inherit());
         let (device, handle) = loop_device(&dir.path().join(DEVICE), &mut server);
         run(&mut program(&format!("mkfs.{filesystem}"), &["-q", &device]), PATIENCE).ok();
-        let disk = Self { filesystem, device, _handle: handle, _server: server, dir };
+        let disk = Self { filesystem, device, _handle: handle, server, dir };
         disk.mount();
         disk
     }
@@ -100,10 +100,16 @@ impl FailingDisk {
         self.mount();
     }
 
+    /// The device takes no more requests until its power is cut, so whatever is written meanwhile stays in the page cache.
+    pub fn stall(&self) {
+        processes::send(self.server.pid(), Signal::STOP);
+    }
+
     /// The device will lose about half of the blocks that were not flushed, and all that are written from now on. It
     /// still confirms those, so kill its users first.
     pub fn cut_power(&self) {
         fs::write(self.dir.path().join(OFF), "").expect("a file");
+        processes::send(self.server.pid(), Signal::CONT);
     }
 
     /// Mounts what the power cut has left.
@@ -150,6 +156,8 @@ impl FailingDisk {
 
 impl Drop for FailingDisk {
     fn drop(&mut self) {
+        // A stalled device would keep its filesystem from being unmounted.
+        processes::send(self.server.pid(), Signal::CONT);
         for name in [MOUNTED, DEVICE] {
             if let Err(error) = unmount(self.dir.path().join(name), UnmountFlags::DETACH) {
                 eprintln!("cannot unmount the disk: {error}");

@@ -1,6 +1,6 @@
-//! Decides which clients may use what they have opened, and which must be disconnected (rules U1 to U7, T5 and T6).
-//! It has no sockets: it closes a [`Connection`] to requests, and returns it to the shell, which may take
-//! its time to end it.
+//! Decides which clients may use what they have opened, and which must be disconnected, and which have a write cache (rules
+//! U1 to U8, T5 and T6). It has no sockets: it closes a [`Connection`] to requests, and returns it to the shell, which
+//! may take its time to end it.
 
 #[cfg(test)]
 mod tests;
@@ -31,13 +31,15 @@ pub enum Opened {
 }
 
 /// What a handshake has shown about a client. An iSCSI session has the default, because its target reports and
-/// replaces it.
+/// replaces it, and decides about its write cache.
 #[derive(Default, Debug)]
 pub struct Terms {
     nbd_peer: Option<String>,
     identity: Option<Identity>,
     /// Whether it keeps data from one connection to the next, and looks at the attachment to tell if it may.
     keeps_data: bool,
+    /// U8: whether its changes are answered only when they are durable.
+    writes_through: bool,
 }
 
 #[derive(Debug)]
@@ -49,13 +51,15 @@ struct Identity {
 }
 
 impl Terms {
-    /// Those of an NBD client, which is reported as `peer`.
-    pub fn nbd(peer: &str, export: &ExportInfo, negotiated: &Negotiated) -> Self {
+    /// Those of an NBD client, which is reported as `peer`. `write_back`: its access rule allows a write cache.
+    pub fn nbd(peer: &str, export: &ExportInfo, negotiated: &Negotiated, write_back: bool) -> Self {
         let identity = |name| Identity { name, export: export.name.clone(), read_only: export.read_only };
         Self {
             nbd_peer: Some(peer.to_owned()),
             identity: negotiated.connection.map(identity),
             keeps_data: negotiated.knows_attachment,
+            // Only the attachment tells a client that writes were lost while it had no connection.
+            writes_through: !negotiated.knows_attachment && !write_back,
         }
     }
 
@@ -143,10 +147,19 @@ impl Connection {
 
     /// Passes a request to the core. `false`: it gets no answer, and the client must be disconnected.
     #[inline]
-    pub fn submit(&self, core: &mut Core, ticket: Ticket, operation: ClientOperation, now: Moment) -> bool {
+    pub fn submit(
+        &self,
+        core: &mut Core,
+        ticket: Ticket,
+        mut operation: ClientOperation,
+        now: Moment,
+    ) -> bool {
         if !self.is_open() {
             mark!("connections.late_request");
             return false;
+        }
+        if self.terms.writes_through {
+            operation.make_durable();
         }
         match self.opened {
             Opened::Volume(id) if self.first_turn.is_some() => {

@@ -117,7 +117,10 @@ impl Gate<'_> {
     /// Must come before anything else is done about an export. Pass all errors through [`Gate::conceal`].
     pub(super) async fn admit(&self, export: &str) -> Result<Pass, OpenError> {
         let Some(access) = &self.gateway.nbd_access else {
-            return Ok(Pass { rights: NbdRights { writes: true, snapshots: true }, terms: None });
+            return Ok(Pass {
+                rights: NbdRights { writes: true, snapshots: true, write_back: false },
+                terms: None,
+            });
         };
         let (shell, (name, _)) = (&self.gateway.shell, exported_volume(export));
         let snapshot = SnapshotName::parse(name);

@@ -63,12 +63,14 @@ struct Chosen {
 }
 
 impl Chosen {
-    /// The rights that its session depends on.
-    fn needs(&self) -> NbdRights {
+    /// Those of the granted rights that its session depends on.
+    fn needs(&self, granted: NbdRights) -> NbdRights {
         let mut contexts = self.negotiated.contexts.iter();
         let compares = contexts.any(|context| matches!(context.kind, ContextKind::ChangedSince(_)));
         let snapshots = compares || matches!(self.exported, Exported::Snapshot(..));
-        NbdRights { writes: !self.export.read_only, snapshots }
+        let writes = !self.export.read_only;
+        let write_back = granted.write_back && writes && !self.negotiated.knows_attachment;
+        NbdRights { writes, snapshots, write_back }
     }
 }
 
@@ -126,12 +128,12 @@ pub(super) async fn serve(
         Exported::Snapshot(..) => Shard::FIRST,
     };
     let serve = async move |shell: Rc<Shell>, socket: Rc<ClientSocket>| {
-        let needed = chosen.needs();
+        let needed = chosen.needs(pass.rights);
         tokio::select! {
             // No request is taken once the rules have changed.
             biased;
             () = seldom(pass.revoked(needed)) => return Err(Ended::Revoked),
-            served = serve_session(&shell, &socket, arriving, chosen, input) => served?,
+            served = serve_session(&shell, &socket, arriving, chosen, needed, input) => served?,
         }
         end(&socket).await;
         Ok(())
@@ -150,9 +152,10 @@ async fn serve_session(
     socket: &Rc<ClientSocket>,
     arriving: Arriving,
     Chosen { exported, export, negotiated }: Chosen,
+    rights: NbdRights,
     mut input: BytesMut,
 ) -> Result<(), Ended> {
-    let terms = Terms::nbd(&arriving, &export, &negotiated);
+    let terms = Terms::nbd(&arriving, &export, &negotiated, rights.write_back);
     let transmission = Transmission::new(&export, negotiated, Limits::default());
     let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
     let caller = Caller { socket: socket.clone(), pace: Pace::Socket, front_end: answers.clone() };

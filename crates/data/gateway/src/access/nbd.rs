@@ -38,12 +38,16 @@ pub struct NbdRights {
     pub writes: bool,
     /// Reading its snapshots, their names, and what has changed since them.
     pub snapshots: bool,
+    /// Having a write cache, although it would not learn of lost writes (rule U8).
+    pub write_back: bool,
 }
 
 impl NbdRights {
     /// Whether these rights include all that are `needed`.
     pub fn cover(self, needed: Self) -> bool {
-        (self.writes || !needed.writes) && (self.snapshots || !needed.snapshots)
+        (self.writes || !needed.writes)
+            && (self.snapshots || !needed.snapshots)
+            && (self.write_back || !needed.write_back)
     }
 }
 
@@ -127,6 +131,8 @@ struct RawRule {
     /// Off unless it is asked for, because snapshots still have what was deleted from the volume.
     #[serde(default)]
     snapshots: bool,
+    #[serde(default)]
+    write_back: bool,
 }
 
 #[derive(Deserialize)]
@@ -147,6 +153,7 @@ impl Source<'_> {
             unix_socket,
             read_only,
             snapshots,
+            write_back,
         } = written;
         let is_local = unix_users.is_some() || unix_socket.is_some();
         if !is_local && networks.is_none() && certificates.is_none() && psk_identities.is_none() {
@@ -172,7 +179,7 @@ impl Source<'_> {
             networks: networks.as_ref().map(|words| self.list(words, Self::network)).transpose()?,
             unix_users: unix_users.as_ref().map(|words| self.list(words, user)).transpose()?,
             unix_socket: *unix_socket,
-            rights: NbdRights { writes: !*read_only, snapshots: *snapshots },
+            rights: NbdRights { writes: !*read_only, snapshots: *snapshots, write_back: *write_back },
         })
     }
 

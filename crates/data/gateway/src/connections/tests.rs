@@ -30,7 +30,7 @@ fn described(id: u64, epoch: u64, unbroken_since: u64) -> Description {
 
 fn named(name: ConnectionName, export: &str, read_only: bool) -> Terms {
     let negotiated = Negotiated { connection: Some(name), ..Negotiated::default() };
-    Terms::nbd("local", &export_info(export, 4096, read_only, None), &negotiated)
+    Terms::nbd("local", &export_info(export, 4096, read_only, None), &negotiated, false)
 }
 
 fn keeping() -> Terms {

@@ -86,6 +86,20 @@ pub enum ClientOperation {
 }
 
 impl ClientOperation {
+    /// If it changes the volume, lets its answer wait until that is durable.
+    pub(crate) fn make_durable(&mut self) {
+        match self {
+            Self::Write { durable, .. } | Self::Zero { durable, .. } | Self::Trim { durable, .. } => {
+                *durable = true;
+            }
+            Self::CompareAndWrite { .. }
+            | Self::Read { .. }
+            | Self::Cache { .. }
+            | Self::Flush
+            | Self::Status { .. } => {}
+        }
+    }
+
     /// How much memory it holds, or will hold.
     pub fn memory_bytes(&self) -> usize {
         match self {

@@ -16,3 +16,4 @@ mod turns;
 mod volume;
 mod withdrawals;
 mod world;
+mod write_cache;

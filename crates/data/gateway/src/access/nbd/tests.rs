@@ -17,11 +17,16 @@ unix_users = ["qemu", 1000]
 volumes = ["vm-1", "images"]
 unix_socket = true
 read_only = true
+[[allow]]
+volumes = ["scratch-*"]
+unix_socket = true
+write_back = true
 "#;
-const READ: NbdRights = NbdRights { writes: false, snapshots: false };
-const WRITE: NbdRights = NbdRights { writes: true, snapshots: false };
-const BACKUP: NbdRights = NbdRights { writes: false, snapshots: true };
-const ALL: NbdRights = NbdRights { writes: true, snapshots: true };
+const READ: NbdRights = NbdRights { writes: false, snapshots: false, write_back: false };
+const WRITE: NbdRights = NbdRights { writes: true, ..READ };
+const BACKUP: NbdRights = NbdRights { snapshots: true, ..READ };
+const ALL: NbdRights = NbdRights { snapshots: true, ..WRITE };
+const CACHE: NbdRights = NbdRights { write_back: true, ..WRITE };
 
 fn unix(user: Option<u32>) -> NbdClient {
     NbdClient { origin: Origin::Unix(user), certificate_names: Vec::new(), psk_identity: None }
@@ -55,6 +60,7 @@ fn the_first_rule_that_fits_a_client_counts() {
         (unix(Some(0)), "vm-2", None),
         (unix(None), "vm-2", None),
         (unix(None), "images", Some(READ)),
+        (unix(None), "scratch-1", Some(CACHE)),
     ] {
         assert_eq!(rules.grant(&client, volume), expected, "{client:?} {volume}");
     }
@@ -85,6 +91,7 @@ fn rights_cover_what_needs_no_more() {
     assert_eq!(covered(WRITE), [true, true, false, false]);
     assert_eq!(covered(BACKUP), [true, false, true, false]);
     assert_eq!(covered(ALL), [true; 4]);
+    assert!(CACHE.cover(WRITE) && CACHE.cover(CACHE) && !ALL.cover(CACHE));
 }
 
 #[test]

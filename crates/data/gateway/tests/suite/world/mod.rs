@@ -7,6 +7,7 @@ mod sources;
 pub(crate) mod turns;
 
 use quoin_disk::{Dir, MemDir, OpenMode};
+use quoin_gateway::connections::Connection;
 use quoin_gateway::core::{
     Attachment, ClientOperation, Core, Output, ReplicaStatus, Reply, Ticket, View as ManagersView,
     ViewedVolume, VolumeSpec,
@@ -360,6 +361,14 @@ impl World {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         assert!(self.core.submit(self.spec.id, ticket, operation, self.now));
+        self.carry_out_core();
+        ticket
+    }
+
+    pub(crate) fn submit_through(&mut self, connection: &Connection, operation: ClientOperation) -> Ticket {
+        self.next_ticket += 1;
+        let ticket = Ticket(self.next_ticket);
+        assert!(connection.submit(&mut self.core, ticket, operation, self.now));
         self.carry_out_core();
         ticket
     }

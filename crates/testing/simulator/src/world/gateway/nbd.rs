@@ -152,7 +152,8 @@ impl World {
         let Some(Running { router, nbd_sessions, .. }) = self.running_gateway(index) else { return };
         let Some(told) = nbd_sessions.get(&conn).and_then(|session| session.described) else { return };
         let shard = router.home(told.id);
-        let terms = Terms::nbd(PEER, export, &negotiated);
+        // Every client may have a write cache, which leaves the most to lose. Those that want durable writes send FUA.
+        let terms = Terms::nbd(PEER, export, &negotiated, true);
         let is_named = negotiated.connection.is_some();
         let transmission = Transmission::new(export, negotiated, Limits::default());
         self.tell_shard(index, shard, move |world| {
