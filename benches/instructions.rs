@@ -2,7 +2,7 @@
 //! several per cent between runs, so they cannot show the cost of a small change.
 
 use benches::clients::{Action, Clients, LOAD, Limits, Order, Target};
-use benches::{owned, page_cache, print_table};
+use benches::{owned, page_cache, print_table, write_cache};
 use clap::Parser;
 use quoin_e2e::command::binary;
 use quoin_e2e::dev::PATIENCE;
@@ -96,8 +96,9 @@ fn measure(quoin: &Path, rounds: u32) -> [[f64; 2]; WORKLOADS.len()] {
             format!("listen = '{}'\ncapacity = '1GiB'\nscrub_rate = '0'", free_address()),
         )
     };
+    let cache = write_cache::setting(&roles, std::process::Command::new(quoin));
     let processes = [
-        start("gateway", "gateway", format!("listen = ['{nbd}']")),
+        start("gateway", "gateway", format!("listen = ['{nbd}']\n{cache}")),
         node("node-1"),
         node("node-2"),
         node("node-3"),

@@ -4,7 +4,7 @@
 //! The client is fio over NBD. Debian's fio does not speak iSCSI, so that client is `iscsi-perf`, which only reads.
 
 use benches::usage::machine;
-use benches::{Selection, owned, print_table};
+use benches::{Selection, owned, print_table, write_cache};
 use clap::{Parser, value_parser};
 use quoin_e2e::iscsi::tool;
 use quoin_e2e::{Cluster, Dev, command, program};
@@ -54,6 +54,7 @@ fn main() -> Result<(), String> {
     }
     println!("machine: {}", machine());
     let dev = Dev::start_with_defaults(&["--size", "256MiB", "--iscsi", "--iscsi-listen", "127.0.0.1:0"]);
+    write_cache::allow(&dev);
     let (iops, bandwidth) = (IOPS.to_string(), BYTES_PER_SECOND.to_string());
     dev.quoin(&["volume", "limit", "vol1", "--iops", &iops, "--bandwidth", &bandwidth]).ok();
     let mut table =

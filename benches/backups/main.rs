@@ -9,7 +9,7 @@ mod site;
 mod transfers;
 
 use benches::usage::machine;
-use benches::{Selection, owned, print_table};
+use benches::{Selection, owned, print_table, write_cache};
 use clap::{Parser, value_parser};
 use quoin_e2e::{Cluster, Dev};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
@@ -64,6 +64,7 @@ fn main() -> Result<(), String> {
     }
     println!("machine: {}", machine());
     let dev = Dev::start_with_defaults(&["--size", &format!("{}MiB", options.size_mib)]);
+    write_cache::allow(&dev);
     data::fill(&dev, VOLUME, options.bytes(), data::create_file(&dev));
     for (_, measure) in wanted {
         println!();

@@ -14,8 +14,8 @@ mod threads;
 mod versions;
 mod workload;
 
-use benches::Selection;
 use benches::usage::{self, come_to_rest, load_average};
+use benches::{Selection, write_cache};
 use clap::{Parser, value_parser};
 use quoin_e2e::{Cluster, Dev};
 use servers::{Against, Server};
@@ -106,6 +106,7 @@ fn main() -> Result<(), String> {
 /// Adds the second volume, and writes every byte once, so that no line measures first allocations. Then it waits until
 /// the cluster is idle.
 fn prepare(dev: &Dev, against: Option<&Against>) {
+    write_cache::allow(dev);
     let mode = Mode::WriteThrough;
     dev.quoin(&["volume", "create", mode.volume(), "--size", SIZE, "--durability", mode.name()]).ok();
     let quoin = [Mode::Flush, Mode::WriteThrough].map(|mode| Server::quoin(dev, mode));

@@ -3,7 +3,7 @@
 use crate::workload::{Mode, Workload};
 use crate::{SIZE, fio};
 use benches::usage::{Usage, come_to_rest};
-use benches::{Served, owned, page_cache};
+use benches::{Served, owned, page_cache, write_cache};
 use memmap2::MmapRaw;
 use quoin_e2e::{Cluster, Dev};
 use std::fs::{self, File};
@@ -131,6 +131,7 @@ impl Against {
 
 /// Makes the roles of a new cluster use TCP, as on separate machines, and writes all of its volume.
 pub(crate) fn fill_over_tcp(cluster: &Dev) {
+    write_cache::allow(cluster);
     for process in NODES.into_iter().chain([GATEWAY]) {
         cluster.restart_with(process, "local_sockets", None);
     }

@@ -11,6 +11,7 @@ pub mod rack;
 mod served;
 pub mod turns;
 pub mod usage;
+pub mod write_cache;
 
 pub use options::Selection;
 pub use served::{Served, owned};

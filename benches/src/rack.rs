@@ -5,7 +5,7 @@ use crate::clients::Target;
 use crate::cloud_disk::{CloudDisk, Speed, Traffic};
 use crate::link::Link;
 use crate::usage::come_to_rest;
-use crate::{page_cache, temporary_dir};
+use crate::{page_cache, temporary_dir, write_cache};
 use quoin_e2e::clock::think;
 use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::roles::{Setup, free_address};
@@ -95,7 +95,8 @@ impl Rack {
                 format!("name = '{node}'\nlisten = '{listen}'\nadvertise = '{advertise}'\nscrub_rate = '0'");
             roles.start_process("storage-node", node, &config);
         }
-        let gateway = roles.start_gateway_with("gateway", Self::CUBIC);
+        let cache = write_cache::setting(&roles, roles.version.quoin(&[]));
+        let gateway = roles.start_gateway_with("gateway", &format!("{cache}\n{}", Self::CUBIC));
         Self { roles, disks, nodes, links, gateway, files }
     }
 

@@ -10,7 +10,7 @@ mod picture;
 mod stolen;
 mod workload;
 
-use benches::{Selection, print_table};
+use benches::{Selection, print_table, write_cache};
 use clap::{Parser, value_parser};
 use figures::Figures;
 use others::Others;
@@ -78,6 +78,7 @@ fn main() -> Result<(), String> {
         return Err(options.selection.no_match());
     }
     let dev = Dev::start_with_defaults(&["--size", "1GiB"]);
+    write_cache::allow(&dev);
     for volume in 2..=VOLUMES {
         dev.quoin(&["volume", "create", &format!("vol{volume}"), "--size", "1GiB"]).ok();
     }

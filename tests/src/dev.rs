@@ -68,6 +68,11 @@ impl Dev {
         Self { program, base_options, parent, supervisor: None, starts: 0, _turn: turn }
     }
 
+    /// The `quoin` that runs it.
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
     #[track_caller]
     fn started(mut self, options: &[&str]) -> Self {
         self.start_again(options);
