@@ -6,7 +6,7 @@ use quoin_api::v1;
 use quoin_e2e::Nbd;
 use quoin_e2e::roles::free_address;
 use quoin_identity::Security;
-use quoin_rpc::{Connector, IdentityClient, Refusal, agent_client, cluster_client, names};
+use quoin_rpc::{Connector, IdentityClient, Refusal, agent_client, cluster_client, headers, names};
 use quoin_types::identity::Role::{self, *};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
@@ -260,6 +260,32 @@ fn the_earlier_holder_of_a_gateways_name_gets_no_more_views() {
             assert_eq!(view.volumes, []);
         }
     });
+}
+
+#[test]
+fn only_a_recovery_that_the_cas_key_has_signed_stops_a_manager() {
+    let roles = Roles::start();
+    let (own, other) = (visitors::authority(&roles), Authority::generate().unwrap());
+    let other = Authority::from_pem(other.as_bytes()).unwrap();
+    let gateway = visitors::credentials(&own, Gateway, "visitor");
+    let security = visitors::security(&roles, Some(gateway.clone()));
+    let cluster_id = hex::decode(roles.status()["cluster_id"].as_str().unwrap().replace('-', "")).unwrap();
+    let claim = v1::History { cluster_id, id: vec![7; 16], rank: 7, proof: Vec::new() };
+    let stops = |proof: Vec<u8>| {
+        let mut request = tonic::Request::new(v1::GetQuotasRequest {});
+        let mut headers = http::HeaderMap::new();
+        headers::put(&mut headers, headers::HISTORY, &v1::History { proof, ..claim.clone() });
+        *request.metadata_mut() = tonic::metadata::MetadataMap::from_headers(headers);
+        let call =
+            async { cluster_client(channel(&roles.managers, Manager, &security)).get_quotas(request).await };
+        block_on(call).err().map(|status| Refusal::from(&status).code)
+    };
+    let by_manager_of = |authority| visitors::credentials(authority, Manager, "9").prove(&claim).unwrap();
+    for proof in [Vec::new(), gateway.prove(&claim).unwrap(), by_manager_of(&other)] {
+        assert_eq!(stops(proof), None);
+    }
+    until_logged(&roles, "manager-1", "its claim that the managers were recovered is ignored");
+    assert_eq!(stops(by_manager_of(&own)).as_deref(), Some("history_abandoned"));
 }
 
 #[test]

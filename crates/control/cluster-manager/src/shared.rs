@@ -146,9 +146,14 @@ impl Shared {
         }
     }
 
-    /// Notes a history that somebody follows. Returns whether it is newer than all that were known (rule C7).
+    /// Whether a history is newer than all that are known (rule C7).
+    pub fn is_news(&self, history: &History) -> bool {
+        self.newest_history().is_some_and(|newest| history.supersedes(&newest))
+    }
+
+    /// Notes a history that somebody follows, whom the caller believes. Returns whether it was news.
     pub fn hear_of(&self, history: History) -> bool {
-        let is_news = self.newest_history().is_some_and(|newest| history.supersedes(&newest));
+        let is_news = self.is_news(&history);
         if is_news {
             *self.newer_history.lock().unwrap_or_else(PoisonError::into_inner) = Some(history);
         }

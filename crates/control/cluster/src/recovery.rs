@@ -88,7 +88,12 @@ impl State {
     /// This state's history, in the form in which histories are compared (rule C7); `None` outside of a cluster.
     pub fn ranked_history(&self) -> Option<v1::History> {
         let id = self.history.map(|id| id.0.to_vec()).unwrap_or_default();
-        Some(v1::History { cluster_id: self.cluster_id?.0.to_vec(), id, rank: self.history_rank() })
+        Some(v1::History {
+            cluster_id: self.cluster_id?.0.to_vec(),
+            id,
+            rank: self.history_rank(),
+            proof: Vec::new(),
+        })
     }
 
     fn history_rank(&self) -> u64 {

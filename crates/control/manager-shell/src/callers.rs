@@ -45,12 +45,6 @@ impl Asker {
         Self { caller, address: visitor.address.to_string() }
     }
 
-    /// Whether a call's claim counts that this manager's history is abandoned.
-    pub(crate) fn is_believed(extensions: &http::Extensions, is_required: bool) -> bool {
-        let principal = extensions.get::<Self>().and_then(|asker| asker.caller.principal());
-        !is_required || principal.is_some_and(|principal| principal.role != Role::ReadOnly)
-    }
-
     pub(crate) fn to_message(&self) -> v1::ForwardedCaller {
         let base = v1::ForwardedCaller { address: self.address.clone(), ..Default::default() };
         match self.caller.clone() {

@@ -5,6 +5,8 @@ use crate::route::{Api, unavailable};
 use quoin_api::v1;
 use quoin_cluster_manager::shared::{ABANDONED, ABANDONED_HINT};
 use quoin_rpc::headers::{self, ANSWERER, HISTORY};
+use quoin_service::refusals;
+use quoin_types::identity::Role;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -44,10 +46,10 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let api = self.api.clone();
-        // This can stop a manager for good, so in a secure cluster, it takes the word of somebody who has more than a view.
-        let counts = Asker::is_believed(request.extensions(), api.signer.security.is_required());
-        if headers::get(request.headers_mut(), HISTORY)
-            .is_some_and(|known| counts && api.shared.hear_of(known))
+        if let Some(history) = headers::get(request.headers_mut(), HISTORY)
+            && api.shared.is_news(&history)
+            && is_believed(&api, &history, request.extensions().get())
+            && api.shared.hear_of(history)
         {
             api.member.wake();
         }
@@ -66,11 +68,28 @@ where
     }
 }
 
+/// A later history stops this manager for good. So in a secure cluster it needs a proof, and a caller that has more than a
+/// view: anybody who has seen the proof of a drill could repeat it.
+fn is_believed(api: &Api, history: &v1::History, asker: Option<&Asker>) -> bool {
+    let security = &api.signer.security;
+    if !security.is_required() {
+        return true;
+    }
+    let is_member = |asker: &&Asker| asker.caller.principal().is_some_and(|who| who.role != Role::ReadOnly);
+    let Some(asker) = asker.filter(is_member) else { return false };
+    let verified = security.trust().verify_history(history);
+    if let Err(error) = &verified {
+        let message = format!("its claim that the managers were recovered is ignored: {error}");
+        refusals::record("unproven_recovery", asker, &message);
+    }
+    verified.is_ok()
+}
+
 fn answerer(api: &Api) -> v1::Answerer {
     // A follower's list of members may be behind.
     let leads = api.leads();
     let state = api.shared.state();
     let addresses = state.managers().values().map(|manager| &manager.address);
     let members = addresses.filter(|address| leads && !address.is_empty()).cloned().collect();
-    v1::Answerer { history: state.ranked_history(), members }
+    v1::Answerer { history: state.ranked_history().map(|history| api.signer.prove(history)), members }
 }

@@ -8,18 +8,22 @@ use quoin_cluster_manager::shared::Shared;
 use quoin_identity::{Authority, Credentials, Error, Key, Security, Trust};
 use quoin_types::identity::{Certified, Principal, Role};
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 
 pub(crate) struct Signer {
     authorities: Vec<Authority>,
     key: Key,
     own: Principal,
     pub(crate) security: Security,
+    /// The history that was proven last, and with which credentials. Every response has it.
+    proven: Mutex<Option<(v1::History, Credentials)>>,
 }
 
 impl Signer {
     pub(crate) fn load(files: &[PathBuf], number: u64, security: Security) -> Result<Self, Error> {
         let authorities = files.iter().map(|path| Authority::load(path)).collect::<Result<_, _>>()?;
-        Ok(Self { authorities, key: Key::generate()?, own: Principal::new(Role::Manager, number), security })
+        let own = Principal::new(Role::Manager, number);
+        Ok(Self { authorities, key: Key::generate()?, own, security, proven: Mutex::default() })
     }
 
     pub(crate) fn authorities(&self) -> Vec<v1::Authority> {
@@ -77,6 +81,28 @@ impl Signer {
             // `shared` has the sender.
             let _ = applied.changed().await;
         }
+    }
+
+    /// C7: adds the proof to a history that a recovery has begun, so that members can pass it on.
+    pub(crate) fn prove(&self, mut history: v1::History) -> v1::History {
+        let Some(own) = self.security.credentials().filter(|_| history.began_with_recovery()) else {
+            return history;
+        };
+        let mut proven = self.proven.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((known, signer)) = &*proven
+            && known.id == history.id
+            && signer.certificates() == own.certificates()
+        {
+            return known.clone();
+        }
+        match own.prove(&history) {
+            Ok(proof) => {
+                history.proof = proof;
+                *proven = Some((history.clone(), own));
+            }
+            Err(error) => tracing::warn!(%error, "cannot sign the recovery"),
+        }
+        history
     }
 
     /// Adds the certificate, the keys or the grant that a reply calls for.

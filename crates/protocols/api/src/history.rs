@@ -24,7 +24,8 @@ mod tests {
 
     #[test]
     fn only_a_later_recovery_of_the_same_cluster_supersedes() {
-        let history = |cluster, id, rank| History { cluster_id: vec![cluster], id: vec![id], rank };
+        let history =
+            |cluster, id, rank| History { cluster_id: vec![cluster], id: vec![id], rank, proof: Vec::new() };
         let recovered = history(1, 5, 70);
         assert!(recovered.supersedes(&history(1, 9, 0)) && recovered.supersedes(&history(1, 9, 69)));
         assert!(!recovered.supersedes(&history(1, 2, 71)));

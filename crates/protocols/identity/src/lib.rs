@@ -9,6 +9,7 @@ mod credentials;
 mod delegation;
 mod file;
 mod grant;
+mod history;
 mod security;
 mod tls;
 mod token;

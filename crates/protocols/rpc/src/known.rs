@@ -69,10 +69,15 @@ impl Known {
     pub(crate) fn learn(&mut self, Answerer { history, mut members }: Answerer) -> bool {
         let Some(history) = history else { return false };
         let is_other = self.history().is_none_or(|own| own.id != history.id);
+        // A proof changes with the CAs. Each manager has its own, so only the leader replaces one.
+        let has_other_proof = !history.proof.is_empty()
+            && self.history().is_some_and(|own| {
+                own.proof.is_empty() || (!members.is_empty() && own.proof != history.proof)
+            });
         if self.history().is_some_and(|own| own.cluster_id != history.cluster_id) {
             self.0.members.clear();
         }
-        if is_other {
+        if is_other || has_other_proof {
             self.0.histories.retain(|known| known.cluster_id != history.cluster_id);
             self.0.histories.insert(0, history);
             self.0.histories.truncate(CLUSTERS_MAX);
@@ -82,7 +87,7 @@ impl Known {
         if has_other_members {
             self.0.members = members;
         }
-        is_other || has_other_members
+        is_other || has_other_proof || has_other_members
     }
 }
 
@@ -95,7 +100,7 @@ mod tests {
     }
 
     fn history(cluster: u8, rank: u8) -> History {
-        History { cluster_id: vec![cluster], id: vec![cluster, rank], rank: rank.into() }
+        History { cluster_id: vec![cluster], id: vec![cluster, rank], rank: rank.into(), proof: Vec::new() }
     }
 
     fn answer(cluster: u8, rank: u8, members: &str) -> Answerer {
@@ -134,6 +139,21 @@ mod tests {
         known.learn(answer(2, 0, ""));
         assert_eq!(addresses(&known), ["a"]);
         assert_eq!(known.check("a", Some(&history(1, 0))), Err(Untrusted::Abandoned));
+    }
+
+    #[test]
+    fn the_proof_is_the_one_that_a_leader_gave_last() {
+        let mut known = Known::new(KnownManagers::default(), &list("a"));
+        let mut after = |proof: &[u8], members: &str| {
+            let history = Some(History { proof: proof.to_vec(), ..history(1, 7) });
+            known.learn(Answerer { history, members: list(members) });
+            known.history().unwrap().proof.clone()
+        };
+        assert_eq!(after(b"", "a"), b"");
+        assert_eq!(after(b"first", ""), b"first");
+        assert_eq!(after(b"of a follower", ""), b"first");
+        assert_eq!(after(b"", "a"), b"first", "a leader of version 0.5.0 signs nothing");
+        assert_eq!(after(b"of the leader", "a"), b"of the leader");
     }
 
     #[test]

@@ -155,8 +155,10 @@ impl Peers {
 
     /// Ends when the client follows another history than it does now.
     pub(crate) fn history_changes(&self) -> impl Future<Output = ()> + use<> {
-        let (now, mut known) = (self.history(), self.known.subscribe());
-        async move { drop(known.wait_for(|known| known.history() != now.as_ref()).await) }
+        let followed = |known: &Known| known.history().map(|own| (own.cluster_id.clone(), own.id.clone()));
+        let now = followed(&self.known.borrow());
+        let mut known = self.known.subscribe();
+        async move { drop(known.wait_for(|known| followed(known) != now).await) }
     }
 
     /// Passes on the result of a call if it counts, and learns from it. Otherwise the manager is unavailable.

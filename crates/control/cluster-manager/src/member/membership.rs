@@ -78,7 +78,11 @@ impl Member {
         let is_trusted = self.peers.configured().values().any(|peer| peer == address)
             || self.shared.state().managers().values().any(|member| member.address == address);
         let counts = is_trusted && self.peers.too_old_at(address).is_none();
-        if let Some(history) = answer.newest_history.clone().filter(|_| counts) {
+        // A manager of version 0.5.0 repeats what any member has claimed, and never has a proof. Later ones have checked it.
+        let is_open = !self.shared.state().security().trust().required;
+        let is_proven = |history: &v1::History| history.id == answer.history || !history.proof.is_empty();
+        let told = answer.newest_history.clone().filter(|history| is_open || is_proven(history));
+        if let Some(history) = told.filter(|_| counts) {
             self.shared.hear_of(history);
         }
     }

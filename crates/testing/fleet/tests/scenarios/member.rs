@@ -4,7 +4,7 @@ use quoin_api::v1;
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{
-    Answer, MemberConfig, MemberError, OutboundMessage, Reply, Request, Ticket,
+    Answer, Greeted, MemberConfig, MemberError, OutboundMessage, Reply, Request, Ticket,
 };
 use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_fleet::network::{ANSWER_WITHIN, Network, address, peers};
@@ -486,6 +486,30 @@ fn abandoned_managers_stand_down_for_good_and_can_be_added_again() {
     group.network.members.remove(&2);
     group.run(10);
     assert_eq!(leaders(&group).len(), 1);
+}
+
+#[test]
+fn in_a_secure_cluster_a_manager_does_not_stop_for_hearsay_without_a_proof() {
+    let mut network = Network::new(1);
+    network.authorities = vec![v1::Authority { id: vec![1; 16], certificate: vec![1] }];
+    let disks = [(); 3].map(|()| MemDir::new());
+    for (id, disk) in (1..).zip(&disks) {
+        let config = network.config(id, peers(3));
+        network.start(id, config, disk);
+    }
+    (0..100).for_each(|_| network.tick());
+    let own = network.members[&1].state().ranked_history().unwrap();
+    let mut is_member_after = |proof: &[u8]| {
+        let answer = network.members.get_mut(&2).unwrap().greet(&v1::Greeting::default(), network.now);
+        let newest_history =
+            Some(v1::History { id: vec![7; 16], rank: 7, proof: proof.to_vec(), ..own.clone() });
+        let greeted = Greeted::Answer(Box::new(v1::Greeting { newest_history, ..answer }));
+        network.members.get_mut(&1).unwrap().greeted(&address(2), &greeted, network.now);
+        (0..20).for_each(|_| network.tick());
+        network.members[&1].member_id().is_some()
+    };
+    assert!(is_member_after(b""), "a manager of version 0.5.0 repeats what any member claims");
+    assert!(!is_member_after(b"checked by the other manager"));
 }
 
 /// Three managers, each with a storage node on its host.
