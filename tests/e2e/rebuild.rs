@@ -165,7 +165,7 @@ fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_a
 }
 
 #[test]
-fn an_encrypted_volume_that_a_recovery_has_lost_comes_back_with_a_rebuild() {
+fn an_encrypted_volume_that_the_recovered_manager_has_missed_comes_back_with_its_key() {
     let mut roles = Roles::setup().managers(3).start();
     let setting = keys::provide(&roles.beside("keys"), &["tenant-a"]);
     let address = roles.start_gateway_with("gateway-1", &setting);
@@ -178,15 +178,6 @@ fn an_encrypted_volume_that_a_recovery_has_lost_comes_back_with_a_rebuild() {
         fs::remove_dir_all(roles.beside(&format!("data/{manager}"))).unwrap();
     }
     roles.quoin(&["manager", "recover", "--data-dir", &path(&roles, "data/manager-1"), "--yes"]).ok();
-    start_all(&mut roles, &NODES);
-    roles.quoin(&["volume", "show", "secret"]).code(3);
-    until_catalogued(&roles, &NODES);
-
-    lose_managers(&mut roles);
-    NODES.iter().chain(&["gateway-1"]).for_each(|process| roles.kill(process));
-    NODES.iter().for_each(|node| drop(inventory(&roles, node).ok()));
-    let found = rebuild(&roles, &NODES, &["--yes"]).ok().stdout;
-    assert!(found.contains("secret"), "{found}");
     start_all(&mut roles, &NODES);
     assert!(Nbd::open(address, "secret").unwrap().read(0, 65536).unwrap() == [8; 65536]);
 }

@@ -2,10 +2,8 @@
 
 use crate::PATIENCE;
 use crate::managers::until_it_succeeds;
-use crate::rebuild::{MANAGERS, NODES, inventory, rebuild, start_all};
-use quoin_e2e::processes::Signal;
+use crate::rebuild::{MANAGERS, NODES};
 use quoin_e2e::{Cluster, Nbd, Roles, until};
-use std::fs;
 use std::net::SocketAddr;
 
 /// A cluster whose volume `db` begins with ones, its gateway, and a client. Managers 1 and 2 know of them.
@@ -57,27 +55,57 @@ fn a_volume_that_was_written_between_two_recoveries_from_the_same_state_keeps_wo
 }
 
 #[test]
-fn copies_that_were_changed_without_the_recovered_manager_say_so_and_a_rebuild_opens_them() {
+fn what_the_recovered_manager_has_missed_is_adopted_from_the_disks() {
     let (mut roles, gateway, _client) = cluster();
     roles.kill("manager-1");
-    until_it_succeeds(&roles, &["volume", "set-copies", "db", "2"]);
-    restart_gateway(&mut roles);
-    overwrite(gateway, 1);
-    ["gateway-1", "manager-2", "manager-3"].iter().for_each(|process| roles.kill(process));
+    until_it_succeeds(&roles, &["snapshot", "create", "db", "monday"]);
+    roles.quoin(&["volume", "resize", "db", "--size", "32MiB"]).ok();
+    roles.quoin(&["volume", "create", "test", "--from", "db@monday"]).ok();
+    roles.start_node(4);
+    until_it_succeeds(&roles, &["volume", "move", "db", "--from", "node-1", "--to", "node-4"]);
+    overwrite(gateway, 1).write_fua(24 << 20, &[9; 4096]).unwrap();
+    ["manager-2", "manager-3"].iter().for_each(|process| roles.kill(process));
     recover_from(&mut roles, "manager-1");
-    roles.start_again("gateway", "gateway-1");
-    until("the copies to say why they do not open", PATIENCE, || {
-        let said = roles.quoin(&["volume", "show", "db"]).stdout;
-        if said.contains("it knows of a later change") { Ok(()) } else { Err(said) }
-    });
-
-    ["gateway-1", "manager-1"].iter().for_each(|process| roles.kill(process));
-    MANAGERS.iter().for_each(|manager| fs::remove_dir_all(roles.beside(&format!("data/{manager}"))).unwrap());
-    for node in NODES {
-        roles.end(node, Signal::TERM);
-        inventory(&roles, node).ok();
+    until_it_succeeds(&roles, &["volume", "show", "test"]);
+    // A change reaches the storage nodes only together with their lists.
+    roles.quoin(&["snapshot", "create", "db", "tuesday"]).ok();
+    for name in ["db@monday", "test"] {
+        assert!(Nbd::open(gateway, name).unwrap().read(0, 4096).unwrap() == [1; 4096], "{name}");
     }
-    rebuild(&roles, &NODES, &["--yes"]).ok();
-    start_all(&mut roles, &NODES);
+    assert!(overwrite(gateway, 2).read(24 << 20, 4096).unwrap() == [9; 4096]);
+}
+
+#[test]
+fn the_newer_of_two_copies_wins_although_the_recovered_manager_takes_it_for_outdated() {
+    let mut roles = Roles::setup().managers(3).start();
+    let gateway = roles.start_gateway("gateway-1");
+    roles.quoin(&["node", "drain", NODES[2]]).ok();
+    roles.quoin(&["volume", "create", "db", "--size", "16MiB", "--copies", "2", "--min-copies", "1"]).ok();
+    let _client = overwrite(gateway, 0);
+    roles.kill("node-2");
+    overwrite(gateway, 1);
+    for leader in ["1", "2"] {
+        until_it_succeeds(&roles, &["manager", "transfer-leader", leader]);
+    }
+    roles.kill("manager-1");
+    roles.start_again("storage-node", "node-2");
+    until("both copies to vote", PATIENCE, || {
+        let shown = roles.quoin(&["volume", "show", "db", "--output", "json"]).answered()?.json();
+        let segment = &shown["segments"][0];
+        let votes = |index: usize| segment["replicas"][index]["role"] == "voter";
+        if votes(0) && votes(1) { Ok(()) } else { Err(shown.to_string()) }
+    });
+    roles.kill("node-1");
     overwrite(gateway, 2);
+    ["gateway-1", "node-2", "manager-2", "manager-3"].iter().for_each(|process| roles.kill(process));
+
+    recover_from(&mut roles, "manager-1");
+    roles.start_again("storage-node", "node-1");
+    roles.start_again("gateway", "gateway-1");
+    until("the status to name the node that is missing", PATIENCE, || {
+        let said = roles.status()["problems"].to_string();
+        if said.contains("`--lost node-2`") { Ok(()) } else { Err(said) }
+    });
+    roles.start_again("storage-node", "node-2");
+    overwrite(gateway, 3);
 }

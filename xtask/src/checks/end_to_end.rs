@@ -29,6 +29,7 @@ const ORDINARY: &[&str] = &[
     "full_disk::a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again",
     "salvage::copies_that_return_after_a_salvage_take_its_history_although_theirs_is_longer",
     "rebuild::all_managers_are_lost_while_clients_write_and_one_copy_is_behind",
+    "recoveries::what_the_recovered_manager_has_missed_is_adopted_from_the_disks",
     // Snapshots and backups.
     "snapshot_reads::another_gateway_serves_a_snapshot_while_its_volume_is_written_and_nodes_die",
     "sources::a_clone_stays_intact_when_its_source_is_deleted_and_all_copies_move",

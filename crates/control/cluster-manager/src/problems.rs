@@ -213,6 +213,7 @@ fn of_all_else(view: &View<'_>, scope: Scope) -> Vec<Finding> {
     let strangers = view.live.refused_strangers(view.state).into_iter();
     let refused = strangers.map(|(who, why)| why.prefixed(&format!("{who} is refused: ")));
     let topics = [
+        ("recovery", of_cluster(view.unfinished_recovery().map(|why| (Rank::Stalled, why)))),
         ("outage", of_cluster(outage(view))),
         ("no storage nodes", of_cluster(no_nodes(view))),
         ("keys", keys::find(view)),

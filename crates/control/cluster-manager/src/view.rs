@@ -16,6 +16,7 @@ mod movers;
 mod pairs;
 mod policies;
 pub(crate) mod pools;
+mod recovery;
 mod replaced;
 pub(crate) mod restores;
 pub mod series;

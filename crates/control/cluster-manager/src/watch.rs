@@ -153,6 +153,10 @@ impl NodeWatch {
 
     /// The next message, if there is news. Finding that there is none is cheap.
     pub fn next(&mut self, state: &State) -> Option<v1::ReplicaAssignments> {
+        // C10: the node would delete snapshots and copies, and overwrite its catalog.
+        if state.adoption().is_some() {
+            return None;
+        }
         let last = self.sent.revision.unwrap_or_default();
         let revision = state.node_revision(self.node).max(state.roster_revision());
         let (volumes, mut difference) = self.sent.next(state, revision, state.volumes_on(self.node))?;
@@ -189,7 +193,7 @@ impl NodeWatch {
 }
 
 /// A volume without what changes often, because storage nodes write this to their disks.
-fn description(volume: &Volume) -> v1::Volume {
+pub(crate) fn description(volume: &Volume) -> v1::Volume {
     let fewest_voters = volume.fewest_voters() as u32;
     v1::Volume {
         attachment: None,

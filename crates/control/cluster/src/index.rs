@@ -289,6 +289,15 @@ impl State {
         self.put_volume(volume, None);
     }
 
+    /// Adds volumes, or replaces those with their ids. All go before any comes, because they may have swapped names.
+    pub(crate) fn replace_volumes(&mut self, volumes: &[Volume]) {
+        let former: Vec<_> = volumes.iter().map(|volume| self.volumes.remove(&volume.id)).collect();
+        former.iter().flatten().for_each(|volume| self.index.remove(volume, self.revision));
+        for (volume, before) in volumes.iter().zip(&former) {
+            self.put_volume(volume.clone(), before.as_ref());
+        }
+    }
+
     /// Changes a volume and its index entries. A tombstone without replicas is removed.
     pub(crate) fn change_volume(&mut self, id: VolumeId, change: impl FnOnce(&mut Volume)) {
         let Some(mut volume) = self.volumes.remove(&id) else { return };

@@ -71,6 +71,7 @@ pub use managers::Manager;
 pub use naming::Naming;
 pub use node::{Mode, Node};
 pub use outline::Outline;
+pub use recovery::Adoption;
 pub use refusal::{Refusal, RefusalKind};
 pub use reservations::Reservations;
 pub use segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};

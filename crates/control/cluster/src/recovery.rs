@@ -1,12 +1,14 @@
 //! Continuing with the state of one manager, when a majority of them is lost for good.
 //!
 //! The lost managers may have known volumes, copies and attachments that this state does not. So ids and epochs that
-//! they gave out must never be given out again, and copies that only they knew must never be reported as unwanted.
+//! they gave out must never be given out again, and copies that only they knew must never be reported as unwanted. Nothing
+//! is decided about any volume before the state has [adopted](crate::rebuild::adoption) what the disks know.
 
 use crate::access::{Content, Publication};
 use crate::format::Format;
 use crate::managers::Manager;
 use crate::state::State;
+use crate::volume::Volume;
 use quoin_api::v1;
 use quoin_types::{Epoch, HistoryId, ReplicaId};
 
@@ -32,7 +34,55 @@ pub(crate) struct Recovery {
     pub(crate) rank: u64,
 }
 
+/// The wait of recovered managers for the inventories of the disks (rule C10).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Adoption {
+    /// The last revision that the lost managers are known to have had too. A catalog with a later one knows better.
+    pub(crate) revision: u64,
+    /// The last replica id at that revision.
+    pub(crate) last_replica: u64,
+    /// The last snapshot id at that revision.
+    pub(crate) last_snapshot: u64,
+    /// The storage nodes that the operator has given up.
+    pub lost: Vec<String>,
+    /// Whether volumes may continue although their last writes may be only on those nodes.
+    pub accepts_loss: bool,
+}
+
+impl Volume {
+    /// P2, P3: under the lost managers, a gateway may have opened it, and clients may have used its filesystem.
+    pub(crate) fn recover(&mut self) {
+        self.access.publications_mut().iter_mut().for_each(Publication::note_opened);
+        self.recover_standby();
+        if self.content == Content::Formatting {
+            self.content = Content::Unknown;
+        }
+    }
+}
+
 impl State {
+    /// The adoption that this state waits for, if any.
+    pub fn adoption(&self) -> Option<&Adoption> {
+        self.adoption.as_ref()
+    }
+
+    /// The adoption that has to follow a recovery, if this is the last state that the lost managers had too. One that
+    /// an earlier recovery has not finished is continued.
+    pub fn next_adoption(&self) -> Adoption {
+        self.adoption.clone().unwrap_or(Adoption {
+            revision: self.revision,
+            last_replica: self.counters.replica,
+            last_snapshot: self.counters.snapshot,
+            lost: Vec::new(),
+            accepts_loss: false,
+        })
+    }
+
+    /// Makes a state that was just recovered wait for an adoption. A rebuilt one needs none.
+    pub fn await_adoption(&mut self, adoption: Adoption) {
+        self.adoption = Some(adoption);
+    }
+
     /// Makes this the state of a cluster with one manager and a new history. Returns that manager's member id.
     pub fn recover(&mut self, history: HistoryId, survivor: Manager, unix_ms: u64) -> u64 {
         let epochs = self.volumes.values().map(|volume| volume.epoch.0).max().unwrap_or_default();
@@ -58,14 +108,9 @@ impl State {
         self.recoveries.push(recovery);
         self.backups.recover(unix_ms, self.elapsed_ms);
         self.security.note_lost_records();
-        // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
         for volume in self.volumes.values_mut() {
-            volume.access.publications_mut().iter_mut().for_each(Publication::note_opened);
-            volume.recover_standby();
+            volume.recover();
             volume.recover_bin(self.elapsed_ms);
-            if volume.content == Content::Formatting {
-                volume.content = Content::Unknown;
-            }
         }
         self.has_snapshot_reserve = true;
         // The survivor is the only manager, so all managers know what it knows.

@@ -13,7 +13,7 @@ use crate::naming::Naming;
 use crate::node::Node;
 use crate::outline::Outline;
 use crate::policy::Policy;
-use crate::recovery::Recovery;
+use crate::recovery::{Adoption, Recovery};
 use crate::refusal::Refusal;
 use crate::requests::AnsweredRequests;
 use crate::security::Security;
@@ -43,7 +43,7 @@ pub struct Counters {
     pub manager: u64,
 }
 
-/// The replicated state of the cluster managers. Only [`crate::apply()`] and [`State::recover`] change it.
+/// The replicated state of the cluster managers. Only [`crate::apply()`] and a [recovery](State::recover) change it.
 ///
 /// Two states are equal if their snapshots are: the index that is derived from them does not count.
 #[derive(Clone, Default, Debug)]
@@ -69,6 +69,7 @@ pub struct State {
     pub(crate) volumes: BTreeMap<VolumeId, Volume>,
     pub(crate) retired_disks: BTreeMap<DiskId, NodeId>,
     pub(crate) recoveries: Vec<Recovery>,
+    pub(crate) adoption: Option<Adoption>,
     pub(crate) answered: AnsweredRequests,
     pub(crate) events: Events,
     pub(crate) quotas: BTreeMap<String, u64>,

@@ -39,6 +39,10 @@ impl Cataloguer {
         self.latest.send_if_modified(|known| catalog::update(known, list, on_disk));
     }
 
+    pub(super) fn latest(&self) -> Catalog {
+        self.latest.borrow().clone()
+    }
+
     /// Waits until the sources and keys of all volumes that are known now would survive a loss of power.
     pub(super) async fn until_sources_and_keys_are_durable(&self) {
         let (mut durable, mut awaited) =

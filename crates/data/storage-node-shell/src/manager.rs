@@ -2,10 +2,11 @@
 
 use super::cataloguer::Cataloguer;
 use super::room::Room;
-use super::{Shell, start};
+use super::{RunError, Shell, start};
+use prost::Message as _;
 use quoin_api::v1::{
-    AnswerRequest, DiskFigures, FilesystemRoom, NodeHeartbeatRequest, Question, ReplicaAssignments,
-    WatchReplicasRequest,
+    AnswerRequest, DiskFigures, FilesystemRoom, Inventory, NodeHeartbeatRequest, Question,
+    RegisterNodeRequest, ReplicaAssignments, WatchReplicasRequest,
 };
 use quoin_os::clock;
 use quoin_rpc::AgentClient;
@@ -15,7 +16,7 @@ use quoin_storage_node::agent::Agent;
 use quoin_storage_node::convert;
 use quoin_storage_node::node::{Fatal, Node};
 use quoin_types::identity::{Principal, Role};
-use quoin_types::{EXTENT_BYTES, ReplicaId};
+use quoin_types::{EXTENT_BYTES, NodeId, ReplicaId};
 use std::rc::Rc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -35,7 +36,7 @@ pub(super) async fn run(
 ) {
     let all = async {
         tokio::join!(
-            heartbeats(&shell, heartbeat_interval, is_trial, &room),
+            heartbeats(&shell, heartbeat_interval, is_trial, &room, &cataloguer),
             watch(&shell, &cataloguer),
             report(&shell, &cataloguer)
         )
@@ -48,12 +49,13 @@ fn with_agent<T>(shell: &Shell, build: impl FnOnce(&mut Agent, &Node) -> T) -> O
     shell.node.borrow().as_ref().map(|node| build(&mut shell.agent.borrow_mut(), node))
 }
 
-async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Room) {
+async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Room, cataloguer: &Cataloguer) {
     let mut alarm = Alarm::new();
     let refusals = LogLimit::<1>::default();
     while let Some(mut request) = with_agent(shell, |agent, node| agent.heartbeat(node, clock::now())) {
         request.unix_ms = clock::unix_ms();
         request.trial = is_trial;
+        request.inventory = with_agent(shell, |agent, node| inventory(agent, node, cataloguer)).flatten();
         let held_bytes = with_agent(shell, |_, node| node.engine().promisable() * EXTENT_BYTES).unwrap_or(0);
         request.filesystem = room.borrow().clone().map(|room| FilesystemRoom { held_bytes, ..room });
         let call =
@@ -70,7 +72,7 @@ async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Ro
                     });
                 }
                 if let Some(registration) = registration
-                    && let Err(error) = start::register(&shell.managers, &registration, true).await
+                    && let Err(error) = register_again(shell, &registration).await
                 {
                     tracing::error!(%error, "the cluster managers no longer accept this node");
                     return shell.shutdown.cancel();
@@ -86,6 +88,22 @@ async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Ro
         let next = shell.agent.borrow().next_heartbeat();
         alarm.until(next).await;
     }
+}
+
+/// The disk's inventory, if the managers have asked for it.
+fn inventory(agent: &Agent, node: &Node, cataloguer: &Cataloguer) -> Option<Vec<u8>> {
+    agent.is_asked_for_inventory().then(|| {
+        let (catalog, replicas) = (Some(cataloguer.latest()), node.found_replicas());
+        Inventory { catalog, replicas, ..Inventory::default() }.encode_to_vec()
+    })
+}
+
+async fn register_again(shell: &Shell, registration: &RegisterNodeRequest) -> Result<(), RunError> {
+    let reply = start::register(&shell.managers, registration, true).await?;
+    if let Some(node) = shell.node.borrow_mut().as_mut() {
+        node.set_id(NodeId(reply.node));
+    }
+    Ok(())
 }
 
 fn answer(shell: &Shell, question: &Question) {
@@ -140,12 +158,16 @@ async fn watch_once(shell: &Shell, cataloguer: &Cataloguer) -> Result<(), Status
     let Some(own) = shell.node.borrow().as_ref().map(|node| *node.identity()) else { return Ok(()) };
     let request =
         WatchReplicasRequest { node: own.node.0, disk: own.disk.as_bytes().to_vec(), differences: true };
-    let stream = shell
+    let mut stream = shell
         .managers
         .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
         .await?;
     let mut whole = ReplicaAssignments::default();
-    let take = |next: ReplicaAssignments| {
+    while let Some(next) = stream.message().await? {
+        // The node has got another id since it asked, so this is not its list.
+        if shell.node.borrow().as_ref().is_some_and(|node| node.identity().node != own.node) {
+            break;
+        }
         let nodes = next.roster.iter().flat_map(|roster| &roster.nodes);
         shell.managers.security().learn_nodes(nodes.map(|node| (node.id, node.name.as_str())));
         whole.update(next);
@@ -154,8 +176,8 @@ async fn watch_once(shell: &Shell, cataloguer: &Cataloguer) -> Result<(), Status
         }
         let assignments = convert::assignments(&whole);
         shell.event(|node, now| node.on_assignments(&assignments, now));
-    };
-    stream.follow(take).await
+    }
+    Ok(())
 }
 
 /// Reports which replicas were created and dropped. Tries again until a cluster manager has the report.

@@ -123,10 +123,11 @@ impl Agent {
             number: self.heartbeats,
             space: self.space.next(node, self.heartbeats),
             leaving: false,
-            // The shell has the wall clock, and knows the filesystem.
+            // The shell has the wall clock and the catalog, and knows the filesystem.
             unix_ms: 0,
             trial: false,
             filesystem: None,
+            inventory: None,
             machine: self.registration.machine.clone(),
             host: self.registration.host.clone(),
             reserve_bytes: space.reserve_bytes,
@@ -152,6 +153,11 @@ impl Agent {
         self.space.on_reply(reply.space_since);
         self.last_reply = reply;
         None
+    }
+
+    /// Whether the next heartbeat is to have the disk's inventory (rule C10).
+    pub fn is_asked_for_inventory(&self) -> bool {
+        self.last_reply.wants_inventory
     }
 
     /// The format that the last reply has ordered for the node's disk, if any. Pass it to [`Node::on_disk_format`].

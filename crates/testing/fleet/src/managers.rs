@@ -115,11 +115,17 @@ impl Managers {
 
     /// Loses all managers but the first, and does to its directory what `quoin manager recover` does.
     pub fn recover_from_first(&mut self) {
+        self.recover_without(&[], false);
+    }
+
+    /// The same with `--lost`, and perhaps `--accept-loss`.
+    pub fn recover_without(&mut self, lost: &[&str], accepts_loss: bool) {
+        let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
         self.network.members.clear();
         self.directories.truncate(1);
         let ids = [0; 2].map(|_| id(self.network.random.next()));
         Survivor::read(&*self.directories[0])
-            .and_then(|first| first.recover(1, ids, 0))
+            .and_then(|first| first.without_nodes(&lost, accepts_loss).recover(1, ids, 0))
             .expect("a good directory");
         self.restart(0);
     }

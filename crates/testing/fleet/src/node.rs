@@ -2,6 +2,7 @@
 
 use crate::sizes::CopyBytes;
 use crate::{Gateway, Layout, Managers};
+use prost::Message as _;
 use quoin_api::v1;
 use quoin_cluster::commands::RegisterNode;
 use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
@@ -55,6 +56,7 @@ pub struct Node {
     silent: Vec<Vec<u8>>,
     /// The replicas that they ask about.
     inspect: Vec<u64>,
+    is_asked_for_inventory: bool,
     whole: v1::ReplicaAssignments,
 }
 
@@ -105,6 +107,7 @@ impl Node {
             silent: Vec::new(),
             contents: v1::ReplicaContents { exists: true, ..Default::default() },
             inspect: Vec::new(),
+            is_asked_for_inventory: false,
             whole: Default::default(),
         }
     }
@@ -221,10 +224,35 @@ impl Node {
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
                 disk_format: self.disk_format,
                 replica_limit: self.replica_limit.clone(),
+                inventory: self.is_asked_for_inventory.then(|| self.inventory().encode_to_vec()),
                 ..Default::default()
             };
             self.pending.push(managers.heartbeat(&heartbeat, Request::NodeHeartbeat));
         }
+    }
+
+    /// Its disk has what its last list names, if the layout checks watches. All copies have its `contents`.
+    fn inventory(&self) -> v1::Inventory {
+        let v1::ReplicaAssignments { revision, replicas, volumes, roster, deleted, .. } = self.whole.clone();
+        let snapshots = volumes.iter().flat_map(|volume| &volume.snapshots);
+        let ready: Vec<u64> =
+            snapshots.filter(|one| one.state() == v1::SnapshotState::Ready).map(|one| one.id).collect();
+        let found = |listed: v1::ReplicaAssignment| v1::FoundReplica {
+            id: listed.replica,
+            volume: listed.volume,
+            segment: listed.segment,
+            segment_bytes: listed.segment_bytes,
+            generation: listed.generation,
+            promised_epoch: listed.epoch,
+            epoch: self.contents.epoch,
+            seq: self.contents.seq,
+            mixed: self.contents.mixed,
+            snapshots: listed.snapshots.into_iter().filter(|id| ready.contains(id)).collect(),
+        };
+        let kept = replicas.into_iter().filter(|one| one.state() != v1::ReplicaState::Dropping);
+        let replicas = kept.map(found).collect();
+        let catalog = Some(v1::Catalog { revision, roster, volumes, deleted, unlisted: Vec::new() });
+        v1::Inventory { catalog, replicas, ..Default::default() }
     }
 
     fn hear(&mut self, answer: Option<Answer>) {
@@ -232,6 +260,7 @@ impl Node {
             Some(Answer::Reply(Reply::RegisterNode(reply))) => self.watch_as(NodeId(reply.node)),
             Some(Answer::Reply(Reply::NodeHeartbeat(reply))) => {
                 self.space_since = reply.space_since;
+                self.is_asked_for_inventory = reply.wants_inventory;
                 self.disk_format = self.disk_format.max(reply.disk_format);
                 (self.silent, self.inspect) = (reply.silent, reply.inspect);
             }

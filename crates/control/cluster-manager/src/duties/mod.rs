@@ -8,6 +8,7 @@
 //! same covers a command whose outcome is unknown: work that is done is not found again.
 
 mod abandoned;
+mod adoption;
 mod attachments;
 mod background;
 mod backups;
@@ -118,6 +119,7 @@ macro_rules! duties {
 // They run in this order, so each sees what those above it have just found.
 duties! {
     health: health::NodeHealth, every Check;
+    adoption: adoption::Adoption, every Check;
     ended: attachments::EndedAttachments, every Check;
     turns: findings::turns::Turns, every Check;
     damage: findings::damage::Damage, every Check;
@@ -162,6 +164,7 @@ impl Duties {
     pub(crate) fn view<'a>(&'a self, state: &'a State, live: &'a Live) -> View<'a> {
         let duties = Found {
             replace_after: self.replace_after,
+            awaited: self.adoption.awaited.as_ref(),
             damage: &self.damage,
             links: &self.links,
             probes: &self.probes,
@@ -177,6 +180,15 @@ impl Duties {
 
     /// Runs the duties that are due, and returns their commands.
     pub(crate) fn run_due(&mut self, state: &State, live: &Live) -> Vec<Command> {
+        // C10: the other duties would act on an outdated state.
+        if state.adoption().is_some() {
+            let health = self.run(state, live, |duties| &mut duties.health);
+            return if health.is_empty() {
+                self.run(state, live, |duties| &mut duties.adoption)
+            } else {
+                health
+            };
+        }
         let is_heartbeat = live.now() >= self.next_heartbeat;
         if is_heartbeat {
             self.next_heartbeat = live.now().after(live.interval());

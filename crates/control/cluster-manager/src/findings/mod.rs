@@ -16,11 +16,23 @@ pub(crate) use fault::Fault;
 use quoin_cluster::{Segment, State, Volume};
 use std::time::Duration;
 
+/// What recovered managers wait for before they adopt what is on the disks (rule C10).
+#[derive(Debug)]
+pub(crate) enum Awaited {
+    /// The inventories of these storage nodes.
+    Nodes(Vec<String>),
+    /// The operator's consent that these volumes may lose their last writes.
+    Consent(Vec<String>),
+    /// The end of writes to these volumes.
+    Writers(Vec<String>),
+}
+
 /// The findings of all duties.
 #[derive(Clone, Copy)]
 pub(crate) struct Found<'a> {
     /// How long a storage node or a copy may be of no use before it is replaced.
     pub(crate) replace_after: Duration,
+    pub(crate) awaited: Option<&'a Awaited>,
     pub(crate) damage: &'a damage::Damage,
     pub(crate) links: &'a links::Links,
     pub(crate) probes: &'a probes::Probes,

@@ -33,6 +33,8 @@ pub(super) enum Stage {
     Raft(Token),
     /// Something to happen.
     Until(Until),
+    /// The end of a recovery. Then it begins again.
+    Adoption,
     /// Gateways to apply its change. Then it gets this reply.
     Gateways(Vec<AwaitedView>, Box<Reply>),
 }
@@ -88,6 +90,7 @@ impl Member {
     ) -> Result<Option<Stage>, Refused> {
         let waiter = Waiter::Job(ticket);
         let token = match step {
+            _ if self.has_to_await_adoption(&step) => return Ok(Some(Stage::Adoption)),
             Step::Answer(reply) => {
                 let awaited = |id| self.view(now, |view| view.live.awaited_views(view.state, id));
                 let awaited = changed.iter().copied().flat_map(awaited).collect();
@@ -129,6 +132,34 @@ impl Member {
             }
         };
         Ok(Some(Stage::Raft(token)))
+    }
+
+    /// C10: no volume is changed on an outdated state. Nor is a manager added, so that the recovery can be repeated.
+    fn has_to_await_adoption(&self, step: &Step<Reply>) -> bool {
+        let is_held = match step {
+            Step::Propose(command) | Step::ProposeAlso(command) => !command.may_precede_adoption(),
+            Step::Change(_) => true,
+            _ => false,
+        };
+        is_held && self.shared.state().adoption().is_some()
+    }
+
+    /// Continues a request once the recovery is finished. If time runs out first, people are told why, and roles retry.
+    fn recheck_adoption(&mut self, ticket: Ticket, job: Job, now: Moment) {
+        let Some(why) = self.view(now, |view| view.unfinished_recovery()) else {
+            return self.proceed(ticket, job, Trigger::Arrived, now);
+        };
+        if job.call.deadline.since(now) > TIME_TO_ANSWER {
+            self.jobs.insert(ticket, (job, Stage::Adoption));
+        } else if matches!(
+            job.call.request.audience(),
+            Audience::Nodes | Audience::Gateways | Audience::Movers
+        ) {
+            self.answer_try_again(ticket);
+        } else {
+            let refused = Refused::precondition("recovery_unfinished", why.text, &why.advice);
+            self.answer(ticket, Answer::Refused(refused));
+        }
     }
 
     /// Replies once gateways have applied these views, so that the next client sees the change. If time runs out first,
@@ -289,6 +320,7 @@ impl Member {
         for ticket in due {
             match self.jobs.remove(&ticket) {
                 Some((job, Stage::Until(until))) => self.proceed(ticket, job, Trigger::Recheck(until), now),
+                Some((job, Stage::Adoption)) => self.recheck_adoption(ticket, job, now),
                 Some((job, Stage::Gateways(awaited, reply))) => {
                     if let Some(stage) = self.reply_after(awaited, ticket, &job.call, *reply, now) {
                         self.jobs.insert(ticket, (job, stage));
@@ -374,6 +406,7 @@ fn log_done(command: &Command, state: &State) {
         Command::RaiseFormat(RaiseFormat { format, .. }) => {
             tracing::info!(format = *format as u32, "the format of the managers' state is raised");
         }
+        Command::Adopt(_) => tracing::info!("the recovery is finished"),
         Command::ChangeHealth(ChangeHealth { changes, .. }) => {
             for change in changes {
                 let node = state.nodes().get(&change.node).map_or("", |node| node.name.as_str());

@@ -146,6 +146,11 @@ impl Log {
         self.snapshot.get_metadata().index
     }
 
+    /// The last entry that is known to be committed.
+    pub(crate) fn committed(&self) -> u64 {
+        self.hard_state.commit
+    }
+
     /// The state in the snapshot; `None` if there is none.
     pub(crate) fn read_state(&mut self) -> Result<Option<State>, CodecError> {
         if self.snapshot.is_empty() {

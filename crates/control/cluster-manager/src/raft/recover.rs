@@ -1,13 +1,13 @@
 //! Restarting the cluster from one manager's directory, when a majority of the managers is lost for good.
 //!
-//! What only the lost managers knew is gone: volumes, attachments, and where copies have moved. So an operator must
+//! What only the lost managers knew is gone, unless the disks know it too (rule C10). So an operator must
 //! decide this, while no manager is running, and use the manager that has the most of the log.
 
 use super::consensus::MemberError;
 use super::log::Log;
 use super::store::StoreError;
 use crate::identity::Identity;
-use quoin_cluster::{Manager, Proposal, State, apply_proposal};
+use quoin_cluster::{Adoption, Manager, Proposal, State, apply_proposal};
 use quoin_disk::Dir;
 use quoin_types::{DirectoryId, HistoryId};
 use raft::eraftpb::{ConfState, EntryType, SnapshotMetadata};
@@ -23,6 +23,8 @@ pub struct Survivor {
     pub managers: Vec<(u64, String)>,
     /// How many volumes it knows.
     pub volumes: usize,
+    /// What the recovered managers wait for; `None` if the state was rebuilt.
+    adoption: Option<Adoption>,
     log: Log,
     identity: Option<Identity>,
     state: State,
@@ -36,12 +38,17 @@ impl Survivor {
     pub fn read(directory: &dyn Dir) -> Result<Self, MemberError> {
         let (mut log, identity) = Log::open(directory)?;
         let mut state = log.read_state()?.unwrap_or_default();
+        let mut adoption = state.next_adoption();
         // The lost managers may have committed entries that do not count as committed here. Better too many than too
         // few.
         for entry in log.after_snapshot() {
             if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
                 // It was refused then, too.
                 let _ = apply_proposal(&mut state, &Proposal::decode(&entry.data)?);
+            }
+            // They may also have committed others in their place.
+            if entry.index <= log.committed() {
+                adoption = state.next_adoption();
             }
         }
         if state.cluster_id().is_none() {
@@ -53,6 +60,7 @@ impl Survivor {
             last: (term, index),
             managers: state.managers().values().map(|known| (known.number, known.address.clone())).collect(),
             volumes: state.volumes().values().filter(|volume| !volume.deleting).count(),
+            adoption: Some(adoption),
             log,
             identity,
             state,
@@ -69,7 +77,27 @@ impl Survivor {
             return Err(StoreError::NotEmpty.into());
         }
         let volumes = state.volumes().len() - state.deleted_volumes().count();
-        Ok(Self { number: None, last: (0, 0), managers: Vec::new(), volumes, log, identity, state })
+        Ok(Self {
+            number: None,
+            last: (0, 0),
+            managers: Vec::new(),
+            volumes,
+            adoption: None,
+            log,
+            identity,
+            state,
+        })
+    }
+
+    /// Lets the recovered managers continue without the inventories of these storage nodes. If it `accepts_loss`, they
+    /// even do so where those nodes may have the only copy of a volume's last writes.
+    #[must_use]
+    pub fn without_nodes(mut self, lost: &[String], accepts_loss: bool) -> Self {
+        if let Some(adoption) = &mut self.adoption {
+            adoption.lost = lost.to_vec();
+            adoption.accepts_loss = accepts_loss;
+        }
+        self
     }
 
     /// Makes this manager, under `number`, the only one of the cluster. The others must begin with empty directories.
@@ -82,6 +110,9 @@ impl Survivor {
         let address = address.map(|(_, address)| address.clone()).unwrap_or_default();
         let manager = Manager { number, address, directory: Some(directory) };
         let member = self.state.recover(history, manager, unix_ms);
+        if let Some(adoption) = self.adoption {
+            self.state.await_adoption(adoption);
+        }
         let mut identity = Identity::new(directory, number);
         identity.starts = self.identity.map_or(0, |known| known.starts);
         (identity.member, identity.history) = (Some(member), Some(history));

@@ -7,7 +7,7 @@ use crate::hosts::{Host, HostRecord, Process};
 use crate::index::Index;
 use crate::node::{Absences, Node};
 use crate::policy::Policy;
-use crate::recovery::Recovery;
+use crate::recovery::{Adoption, Recovery};
 use crate::state::{Counters, State};
 use crate::{Absence, Cause, ClusterTime, DiskRecord, Feature, Health, Manager, Naming, Volume};
 use prost::Message as _;
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 codec!(Event <=> v1::Event { number, unix_ms, kind, subject, text, actor });
 codec!(Recovery <=> v1::StateRecovery { replicas_after, replicas_to, epochs_from, rank });
+codec!(Adoption <=> v1::StateAdoption { revision, last_replica, last_snapshot, lost, accepts_loss });
 
 pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
     let in_head = state.volumes.values().filter(|_| !state.supports(Feature::VolumeRecords));
@@ -58,6 +59,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         history: state.history.to_message(),
         next_manager: state.counters.manager,
         recoveries: state.recoveries.to_message(),
+        adoption: state.adoption.to_message(),
         events: state.events.all().map(Codec::to_message).collect(),
         last_event: state.events.last,
         quotas: state.quotas.iter().map(quota_to_message).collect(),
@@ -96,6 +98,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         time: ClusterTime::from_millis(message.cluster_time_ms),
         elapsed_ms: message.elapsed_ms,
         recoveries: Codec::from_message(message.recoveries)?,
+        adoption: Codec::from_message(message.adoption)?,
         managers: message.managers.into_iter().map(manager_from_message).collect::<Result<_, _>>()?,
         events: Events::restored(
             message.events.into_iter().map(Event::from_message).collect::<Result<_, _>>()?,

@@ -88,6 +88,16 @@ fn access(guarded: bool, publications: impl Iterator<Item = v1::Publication>) ->
     if all.is_empty() { Access::unpublished(guarded) } else { Access::Published(all) }
 }
 
+impl Codec<v1::StateVolume> for Volume {
+    fn to_message(&self) -> v1::StateVolume {
+        to_message(self, true)
+    }
+
+    fn from_message(message: v1::StateVolume) -> Result<Self, CodecError> {
+        from_message(message)
+    }
+}
+
 /// A volume's record has its segments packed; in the head of a snapshot of format 4 they are not.
 pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
     let is_shared = volume.settings.shared;

@@ -4,6 +4,7 @@
 //! `apply` checks everything before it changes anything, so a refused command leaves no trace. It must give the same
 //! result in every version that knows the state's format: a change to what it does needs a `Feature`.
 
+mod adoption;
 mod attachments;
 mod authorities;
 mod backups;
@@ -53,6 +54,7 @@ mod stranded;
 mod turns;
 mod volumes;
 
+pub use adoption::*;
 pub use attachments::*;
 pub use authorities::*;
 pub use backups::*;
@@ -186,6 +188,7 @@ commands! {
     RaiseFormat = RaiseFormat, V5;
     RelocateManager = RelocateManager;
     Note = Note;
+    Adopt = Adopt, V9;
 
     RegisterNode = RegisterNode;
     ReportReplicas = ReportReplicas;

@@ -90,7 +90,7 @@ pub(super) fn keep_remains(snapshot: &mut Snapshot, is_a_source: bool) -> bool {
 
 /// Removes the hidden snapshots whose last need was not restored, because a newer catalog knew that it had ended. No
 /// command would ever end it again.
-pub(super) fn drop_needless(state: &mut State) {
+pub(crate) fn drop_needless(state: &mut State) {
     let all = state.volumes().values().flat_map(|volume| volume.snapshots.iter().map(|one| (volume.id, one)));
     let needless = all.filter(|(_, one)| one.hidden && !state.is_needed(one));
     let needless: Vec<_> = needless.map(|(volume, one)| (volume, one.id)).collect();

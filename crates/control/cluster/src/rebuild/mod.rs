@@ -1,12 +1,16 @@
 //! Rebuilds the state from the inventories of the storage nodes' disks, when all managers are lost.
 //!
 //! Names and settings come from the catalog that heard of them last. Which replicas count follows from what they contain
-//! (`segment`), so a catalog that is behind cannot lose a write.
+//! (`segment`), so a catalog that is behind cannot lose a write. After a recovery, `adoption` does the same for
+//! the volumes of which the disks know more than the state.
 
+pub mod adoption;
 mod lineage;
 mod nodes;
 mod segment;
 mod volume;
+
+pub(crate) use lineage::drop_needless;
 
 use crate::format::Format;
 use crate::recovery::Recovery;
@@ -84,7 +88,7 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
     let mut catalogs: Vec<&Catalog> = inventories.iter().filter_map(|disk| disk.catalog.as_ref()).collect();
     catalogs.sort_by_key(|catalog| catalog.revision);
     let roster = catalogs.last().and_then(|catalog| catalog.roster.as_ref());
-    let described = newest_descriptions(&catalogs);
+    let described = newest_descriptions(&catalogs, 0);
     let deleted: BTreeSet<u64> = catalogs.iter().flat_map(|catalog| &catalog.deleted).copied().collect();
 
     let mut state = first_state(inventories, &catalogs);
@@ -132,13 +136,15 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
         deleted.contains(id) || (described.contains_key(id) && state.volumes().contains_key(&VolumeId(*id)))
     };
     if unseen == 0 && opened.iter().all(is_known) {
-        lineage::drop_needless(&mut state);
+        drop_needless(&mut state);
     }
     Ok(Rebuilt { state, missing, volumes })
 }
 
-fn newest_descriptions<'a>(catalogs: &[&'a Catalog]) -> BTreeMap<u64, &'a v1::Volume> {
+/// The newest description of each volume, among those from the revision `first` on.
+fn newest_descriptions<'a>(catalogs: &[&'a Catalog], first: u64) -> BTreeMap<u64, &'a v1::Volume> {
     let mut all = Vec::from_iter(catalogs.iter().flat_map(|catalog| catalog.descriptions()));
+    all.retain(|(revision, _)| *revision >= first);
     all.sort_by_key(|(revision, _)| *revision);
     all.into_iter().map(|(_, volume)| (volume.id, volume)).collect()
 }

@@ -9,7 +9,7 @@ use crate::policy::Policy;
 use crate::rules;
 use crate::security::Security;
 use crate::state::State;
-use quoin_api::v1::{Catalog, FoundReplica, Inventory, Roster};
+use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster};
 use quoin_types::{ClusterId, DiskId, NodeId};
 
 /// No number gets this high by itself, and adding to it cannot overflow.
@@ -40,9 +40,7 @@ pub(super) fn add_all(
     if rules::check_cluster_name(&cluster_name).is_ok() {
         state.name = cluster_name;
     }
-    let policies = policies.into_iter().filter_map(|stored| Policy::from_message(stored).ok());
-    let policies = policies.filter(|policy| policy.check().is_ok());
-    state.policies = policies.map(|policy| (policy.name.clone(), policy)).collect();
+    state.policies = usable(policies).map(|policy| (policy.name.clone(), policy)).collect();
     state.counters.node = listed.iter().map(|node| node.id.min(NUMBER_MAX)).max().unwrap_or(0);
     if let Some(other) = inventories.iter().find(|other| other.cluster_id != inventories[0].cluster_id) {
         return Err(Unfit::TwoClusters(inventories[0].name.clone(), other.name.clone()));
@@ -73,8 +71,29 @@ pub(super) fn add_all(
     Ok((places, listed.into_iter().map(|node| node.name).collect()))
 }
 
+/// The policies of a roster that make sense.
+pub(super) fn usable(policies: Vec<v1::Policy>) -> impl Iterator<Item = Policy> {
+    let policies = policies.into_iter().filter_map(|stored| Policy::from_message(stored).ok());
+    policies.filter(|policy| policy.check().is_ok())
+}
+
 /// The cluster and the stopped node of an inventory, if all of it is within the limits.
 fn read(inventory: &Inventory) -> Option<(ClusterId, Node)> {
+    rules::check_member_name(&inventory.name, "a node").ok()?;
+    let node = Node {
+        name: inventory.name.clone(),
+        disk: DiskId::from_slice(&inventory.disk)?,
+        start_count: inventory.start_count,
+        capacity_bytes: inventory.capacity_bytes,
+        health: Health::Unreachable(Absence { cause: Cause::Left, since: ClusterTime::ZERO }),
+        ..Node::default()
+    };
+    let cluster = ClusterId::from_slice(&inventory.cluster_id)?;
+    is_within_limits(inventory).then_some((cluster, node))
+}
+
+/// Whether an inventory's replicas and catalog have only numbers that can occur.
+pub(super) fn is_within_limits(inventory: &Inventory) -> bool {
     let is_possible = |replica: &FoundReplica| {
         let numbers = [
             replica.id,
@@ -88,18 +107,7 @@ fn read(inventory: &Inventory) -> Option<(ClusterId, Node)> {
         numbers.iter().chain(&replica.snapshots).all(|number| *number < NUMBER_MAX)
             && rules::check_size(end, replica.segment_bytes).is_ok()
     };
-    rules::check_member_name(&inventory.name, "a node").ok()?;
-    let node = Node {
-        name: inventory.name.clone(),
-        disk: DiskId::from_slice(&inventory.disk)?,
-        start_count: inventory.start_count,
-        capacity_bytes: inventory.capacity_bytes,
-        health: Health::Unreachable(Absence { cause: Cause::Left, since: ClusterTime::ZERO }),
-        ..Node::default()
-    };
-    let cluster = ClusterId::from_slice(&inventory.cluster_id)?;
-    (inventory.replicas.iter().all(is_possible) && inventory.catalog.iter().all(can_count_on_from))
-        .then_some((cluster, node))
+    inventory.replicas.iter().all(is_possible) && inventory.catalog.iter().all(can_count_on_from)
 }
 
 /// Whether the state's revision and ids can continue after those of a catalog.

@@ -5,13 +5,14 @@ use super::{Condition, Finding, lineage};
 use crate::access::Access;
 use crate::codec::Codec;
 use crate::rules;
+use crate::segment::Segment;
 use crate::settings::{HasSettings, VolumeSettings};
 use crate::state::State;
 use crate::volume::{Snapshot, SnapshotState, Volume, segment_count};
 use quoin_api::v1;
 use quoin_types::limits::REPLICAS_MAX;
 use quoin_types::{Durability, Epoch, SnapshotId, VolumeId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the disks have of a volume.
 pub(super) struct Remains<'a> {
@@ -20,6 +21,8 @@ pub(super) struct Remains<'a> {
     described: Option<&'a v1::Volume>,
     /// The replicas of each segment.
     segments: Vec<Vec<Found<'a>>>,
+    /// By index, the segments whose configuration is known, whatever was found of them.
+    kept: BTreeMap<usize, Segment>,
 }
 
 impl<'a> Remains<'a> {
@@ -28,10 +31,7 @@ impl<'a> Remains<'a> {
         let segment_bytes = copies[0].replica.segment_bytes;
         // K4: this is all that can decrypt the volume, so it is kept even if the rest of the description is of no use.
         let wrapped_key = described.and_then(v1::Volume::key);
-        let described = described.filter(|known| {
-            rules::check_size(known.size_bytes, segment_bytes).is_ok()
-                && rules::check_replicas(known.replicas).is_ok()
-        });
+        let described = described.filter(|known| is_sound(known, segment_bytes));
         let known_bytes = described.map_or(0, |known| known.size_bytes);
         // Segments that a gateway has opened are in use, whatever the description says.
         let used = copies.iter().filter(|copy| described.is_none() || copy.replica.promised_epoch > 0);
@@ -67,7 +67,20 @@ impl<'a> Remains<'a> {
             salvaged: described.and_then(|known| Codec::from_message(known.salvaged?).ok()),
             ..Volume::default()
         };
-        Self { volume, described, segments }
+        Self { volume, described, segments, kept: BTreeMap::new() }
+    }
+
+    /// Takes these segments as they are. The volume then ends before the first other one that has no copy, so that it
+    /// is never left out. Returns whether that has made it smaller.
+    pub(super) fn keep(&mut self, kept: BTreeMap<usize, Segment>) -> bool {
+        let is_lost = |index: &usize| self.segments[*index].is_empty() && !kept.contains_key(index);
+        let first_lost = (0..self.segments.len()).find(is_lost);
+        if let Some(end) = first_lost {
+            self.segments.truncate(end);
+            self.volume.size_bytes = end as u64 * self.volume.segment_bytes;
+        }
+        self.kept = kept;
+        first_lost.is_some()
     }
 
     /// The volume as deleted, so that its replicas are dropped.
@@ -80,7 +93,7 @@ impl<'a> Remains<'a> {
     /// Adds the volume to the state, unless it is incomplete. So many disks are `unseen`, and other volumes have
     /// `needed` some snapshots.
     pub(super) fn restore(self, state: &mut State, unseen: usize, needed: &BTreeSet<SnapshotId>) -> Finding {
-        let Self { mut volume, described, segments } = self;
+        let Self { mut volume, described, segments, mut kept } = self;
         let voters = described.map_or(1, |known| known.fewest_voters.max(1) as usize);
         let suffix = described
             .filter(|known| known.retained || known.bin.is_some())
@@ -90,29 +103,26 @@ impl<'a> Remains<'a> {
             |name: &str| name.strip_suffix(&suffix).is_some_and(|own| rules::check_volume_name(own).is_ok());
         let is_free = |name: &String| is_valid(name) && state.volume_named(name).is_none();
         if !is_free(&volume.name) {
-            volume.name = format!("recovered-{}", volume.id);
-            while state.volume_named(&volume.name).is_some() {
-                volume.name.push('_');
-            }
+            volume.name = spare_name(&[state], volume.id);
         }
         let members: Vec<_> =
             segments.iter().map(|copies| segment::best(copies, volume.settings.replicas as usize)).collect();
         let copies = members.iter().map(Vec::len).min().unwrap_or(0);
-        let condition = match copies {
-            0 => Condition::Incomplete,
-
-            _ if members.iter().any(|members| segment::is_doubtful(&volume, voters, members, unseen)) => {
-                Condition::Doubtful
-            }
-            _ => Condition::Whole,
+        let chosen = || (0..).zip(&members).filter(|(index, _)| !kept.contains_key(index));
+        let condition = if chosen().any(|(_, members)| members.is_empty()) {
+            Condition::Incomplete
+        } else if chosen().any(|(_, members)| segment::is_doubtful(&volume, voters, members, unseen)) {
+            Condition::Doubtful
+        } else {
+            Condition::Whole
         };
         let finding = Finding { name: volume.name.clone(), size_bytes: volume.size_bytes, copies, condition };
         if condition != Condition::Incomplete {
-            volume.segments = segments
-                .iter()
-                .zip(&members)
-                .map(|(copies, members)| segment::configure(&volume, copies, members))
-                .collect();
+            let configure = |index: usize| {
+                kept.remove(&index)
+                    .unwrap_or_else(|| segment::configure(&volume, &segments[index], &members[index]))
+            };
+            volume.segments = (0..segments.len()).map(configure).collect();
             volume.snapshots = snapshots(&volume, described, &members, needed);
             if let Some(described) = described {
                 lineage::drop_possible_mixtures(&mut volume, described, needed);
@@ -125,6 +135,21 @@ impl<'a> Remains<'a> {
         }
         finding
     }
+}
+
+/// Whether a description's size and number of copies are possible.
+pub(super) fn is_sound(described: &v1::Volume, segment_bytes: u64) -> bool {
+    rules::check_size(described.size_bytes, segment_bytes).is_ok()
+        && rules::check_replicas(described.replicas).is_ok()
+}
+
+/// The name of a volume whose own is unknown, or belongs to another one.
+pub(super) fn spare_name(states: &[&State], id: VolumeId) -> String {
+    let mut name = format!("recovered-{id}");
+    while states.iter().any(|state| state.volume_named(&name).is_some()) {
+        name.push('_');
+    }
+    name
 }
 
 /// The snapshots to keep. A replica with the latest state that lacks one has deleted it. One that is behind may only have

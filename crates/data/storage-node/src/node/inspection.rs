@@ -1,7 +1,9 @@
-//! Tells the cluster managers what replicas contain, so that a salvage can choose the best one (rule D2).
+//! Tells the cluster managers what replicas contain, so that a salvage can choose the best one (rule D2), and
+//! recovered managers can adopt them (rule C10).
 
 use super::Node;
-use quoin_api::v1::ReplicaContents;
+use crate::inventory;
+use quoin_api::v1::{FoundReplica, ReplicaContents};
 use quoin_types::ReplicaId;
 
 impl Node {
@@ -24,5 +26,15 @@ impl Node {
         };
         let missing = |replica| ReplicaContents { replica, ..ReplicaContents::default() };
         ids.iter().map(|id| contents(ReplicaId(*id)).unwrap_or_else(|| missing(*id))).collect()
+    }
+
+    /// All replicas, as an inventory lists them.
+    pub fn found_replicas(&self) -> Vec<FoundReplica> {
+        let found = |(id, stored): (ReplicaId, quoin_store::ReplicaView<'_>)| {
+            let replica = self.replicas.get(&id)?;
+            let snapshots = self.snapshots_of(id).into_iter().map(|snapshot| snapshot.id);
+            Some(inventory::describe(id, replica.meta(), replica.state(), stored.segment_bytes, snapshots))
+        };
+        self.engine.replicas().filter_map(found).collect()
     }
 }

@@ -365,6 +365,11 @@ impl Node {
         &self.identity
     }
 
+    /// Takes the id under which the managers have registered it again. Recovered ones may not have known it.
+    pub fn set_id(&mut self, node: NodeId) {
+        self.identity.node = node;
+    }
+
     /// The disk engine, for inspection.
     pub fn engine(&self) -> &Engine {
         &self.engine

@@ -13,7 +13,7 @@ use quoin_api::v1::{
     self, AddManagerRequest, RemoveManagerRequest, ReplaceManagerRequest, TransferLeaderRequest,
 };
 use quoin_manager_shell::Peer;
-use quoin_rpc::is_unreachable;
+use quoin_rpc::{Refusal, is_unreachable};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
@@ -113,6 +113,15 @@ async fn carry_out<Q: Clone, T>(
         Err(status) if is_unreachable(&status) && start.elapsed() < args.wait.0 => {
             if let Some(bar) = spinner.bar() {
                 bar.set_message(progress(&list::all(client).await.unwrap_or_default().managers, id));
+            }
+            Ok(None)
+        }
+        // Storage nodes that have just been started need some seconds to report.
+        Err(status)
+            if Refusal::from(&status).code == "recovery_unfinished" && start.elapsed() < args.wait.0 =>
+        {
+            if let Some(bar) = spinner.bar() {
+                bar.set_message(Refusal::from(&status).message);
             }
             Ok(None)
         }

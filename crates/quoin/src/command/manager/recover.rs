@@ -22,6 +22,12 @@ pub(crate) struct RecoverArgs {
     /// The manager's number, needed if an older version wrote the directory
     #[arg(long, value_name = "N")]
     id: Option<u64>,
+    /// Storage nodes that the manager is not to wait for, because their disks are lost too
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Continue even if the last writes of a volume may be only on those nodes
+    #[arg(long, requires = "lost")]
+    accept_loss: bool,
     /// Recover. Without this, only show what the directory contains and what may be lost
     #[arg(long)]
     yes: bool,
@@ -61,20 +67,24 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Report, Failure> {
             .collect();
         let _ = write!(
             text,
-            "\nRecovery makes it the only manager. Changes that only the others had are lost: volumes that were created, deleted or\n\
-             attached since, and copies that were moved. First run this for the directory of every manager that is left, and\n\
+            "\nRecovery makes it the only manager. It then asks all storage nodes for the volumes, snapshots and copies that only\n\
+             the others knew. Their other changes are lost, such as publications and revocations.\n\
+             First run this for the directory of every manager that is left, and\n\
              choose the one with the highest term, and of those the highest entry.\n\n\
-             Then run it again there with --yes, start manager {number}, start the others ({}) with empty data\n\
+             Then run it again there with --yes, and name any storage nodes that are lost too with --lost.\n\
+             Start manager {number}, start the others ({}) with empty data\n\
              directories, and add them with `quoin manager add`.\n",
             others.join(", ")
         );
         return Ok(Report::new(text, json));
     }
     survivor
+        .without_nodes(&args.lost, args.accept_loss)
         .recover(number, [random()?, random()?], quoin_os::clock::unix_ms())
         .map_err(|error| failure(&args.data_dir, &error))?;
     text.push_str(
-        "Recovered. Start this manager, which is now the only one. Start the others with empty data directories, and add them with `quoin manager add`.\n\
+        "Recovered. Start this manager, which is now the only one. It waits for all storage nodes, and `quoin status` says for which.\n\
+         Then start the others with empty data directories, and add them with `quoin manager add`.\n\
          If members were revoked recently, check `quoin identity list`, and revoke them again.\n",
     );
     Ok(Report::new(text, json))

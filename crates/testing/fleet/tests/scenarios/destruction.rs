@@ -46,7 +46,7 @@ const HARMLESS_REQUESTS: &str = "CreateVolume UndeleteVolume ResizeVolume Modify
     SetQuota SetOvercommit RenameCluster DeletePolicy CreateBackup PlanRestore RecordDrill CreateStandby DemoteVolume \
     WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken RevokeIdentity RequireIdentities RotateAuthority \
     ReportReplicas Attach Detach SetReservations AnnounceLogin Join";
-const HARMLESS_DUTIES: &str = "health ended turns damage disk_errors groups reached comparisons gateway_events stranded \
+const HARMLESS_DUTIES: &str = "health adoption ended turns damage disk_errors groups reached comparisons gateway_events stranded \
     awaited_notices nearby hosts probes links troubles setbacks abandoned abandoned_clones unclaimed_pins fault_events";
 
 macro_rules! effects {

@@ -1,5 +1,6 @@
 //! What the shipped managers do by themselves, with their default settings, as machines come and go.
 
+mod adoption;
 mod age;
 mod answers;
 mod backup_policies;

@@ -9,7 +9,7 @@ fn the_only_survivor_finishes_a_repair_and_takes_in_new_managers() {
     fleet.until(11 * MINUTE, |fleet| fleet.state().changing_volumes().next().is_some());
     let epoch = |fleet: &Fleet| fleet.state().volume_named("volume-1").unwrap().epoch.0;
     let before = epoch(&fleet);
-    fleet.managers.recover_from_first();
+    fleet.managers.recover_without(&["node-1"], false);
     (0..2).for_each(|_| fleet.add_manager(Box::new(MemDir::new())));
     fleet.until(5 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
     assert_in_three_zones(&fleet);

@@ -193,7 +193,7 @@ fn after_a_recovery_a_copy_that_seems_unwritten_is_not_given_up_in_a_hurry() {
     };
     fleet.managers.request(request.into());
     fleet.run(SECOND);
-    fleet.managers.recover_from_first();
+    fleet.managers.recover_without(&["node-3"], false);
     fleet.run(MINUTE);
     assert_eq!(named(&fleet, "db").stage(), VolumeStage::Creating);
 }

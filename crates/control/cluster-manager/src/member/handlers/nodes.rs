@@ -272,7 +272,10 @@ pub(crate) fn heartbeat(
     let silent = cx.duties.abandoned.to_check().map(|instance| instance.0.to_vec()).collect();
     let inspect = if known { cx.live.inspected(node, &request.inspected) } else { Vec::new() };
     let disk_format = if known && request.disk_format < DISK_FORMAT { DISK_FORMAT } else { 0 };
-    let name = cx.state.nodes().get(&node).filter(|_| known).map(|node| &node.name);
+    let node = cx.state.nodes().get(&node).filter(|_| known);
+    let wants_inventory =
+        node.is_some_and(|node| cx.duties.adoption.hear(cx.state, node, request.inventory.as_deref()));
+    let name = node.map(|node| &node.name);
     Ok(Step::Answer(v1::HeartbeatReply {
         questions: name.map(|name| cx.live.questions_for(Role::StorageNode, name)).unwrap_or_default(),
         known,
@@ -280,6 +283,7 @@ pub(crate) fn heartbeat(
         inspect,
         space_since,
         disk_format,
+        wants_inventory,
         ..heartbeat_reply(cx)
     }))
 }
