@@ -195,10 +195,12 @@ returning:
 #   files:
 #     # For all of its claims together. It can grow, but not shrink.
 #     size: 200Gi
-#     # The addresses or networks from which the nodes connect. They can read and write every claim of the share.
+#     # The addresses or networks from which the nodes connect. Root there can read and write every claim of the share.
 #     clients: [192.0.2.0/24]
 #     # The rest is optional. The class of the share's own volume needs ext4, and cannot be changed later.
 #     class: quoin-retain
+#     # Set this to false only if your network rewrites the nodes' ports. Every user of a node is then root on every claim.
+#     privilegedPorts: true
 #     priorityClassName: system-cluster-critical
 #     nodeSelector: {}
 #     tolerations: []

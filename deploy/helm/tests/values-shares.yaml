@@ -7,6 +7,7 @@ shares:
     size: 1T
     clients: [192.0.2.1/32]
     class: "456"
+    privilegedPorts: false
     priorityClassName: ""
     nodeSelector: {example.net/files: "true"}
     tolerations: [{key: dedicated, value: files, effect: NoSchedule}]

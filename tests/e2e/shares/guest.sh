@@ -49,10 +49,23 @@ route add default via $GATEWAY dev eth0 onlink
 END
 }
 
-# mount_as NAME ADDRESS: mounts the share at /NAME, as another client.
+# mount_as NAME ADDRESS [,OPTION]: mounts the share at /NAME, as another client.
 mount_as() {
     add_host "$1" "$2" && ip route add "$2" dev "$1" && mkdir "/$1" &&
-        nsenter --net="/run/netns/$1" unshare --uts sh -c "hostname $1; mount -t nfs -o $options $SERVICE:/ /$1"
+        nsenter --net="/run/netns/$1" unshare --uts sh -c "hostname $1; mount -t nfs -o $options${3:-} $SERVICE:/ /$1"
+}
+
+# masquerade FLAGS: hides the other clients behind the node's address, as network plugins do.
+masquerade() {
+    nft -f - <<END
+flush ruleset
+table ip node {
+    chain out {
+        type nat hook postrouting priority srcnat
+        ip saddr 203.0.113.0/24 tcp dport 2049 masquerade $1
+    }
+}
+END
 }
 
 # Gives the next server its network, and the volume under a new device number.

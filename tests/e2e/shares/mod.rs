@@ -3,7 +3,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::guest::{Guest, HOST, RECENT};
-use quoin_e2e::target;
+use quoin_e2e::{manual, target};
 use std::fs::File;
 use std::io;
 use std::net::TcpListener;
@@ -98,6 +98,28 @@ fn only_named_clients_get_in_and_what_they_change_is_durable_without_a_sync() {
     let changes = "cd /writer/claim; echo long >new; mv new kept; truncate --size=2 kept";
     step(guest, &format!("{user} --groups=2000 sh -ec '{changes}' && crash && move"));
     assert_eq!(step(guest, "stat --format='%u:%g %s' /pod/files/share/export/claim/kept"), "1000:2000 2");
+}
+
+#[test]
+fn a_client_needs_a_privileged_port_which_masquerading_keeps_unless_it_is_given_others() {
+    let guest = &mut boot((0, 0));
+    let assert_refused = |guest: &mut Guest, mount: &str| {
+        let error = attempt(guest, mount).unwrap_err();
+        assert!(error.contains("Operation not permitted") || error.contains("access denied"), "{error}");
+    };
+    // Any user's program can connect from such a port.
+    assert_refused(guest, "mount_as user 192.0.2.3 ,noresvport");
+    step(guest, "masquerade fully-random && mount_as hidden 203.0.113.1 && ls /hidden/records");
+    step(guest, "masquerade 'to :40000-41000'");
+    let check = manual::example("docs/kubernetes/shares.md", "/proc/net/tcp").replace('\n', " ");
+    let (_, check) = check.split_once(" -- ").unwrap();
+    let check = format!("nsenter --net=/run/netns/$pod {check}");
+    assert_eq!(step(guest, &check), "3 connections, 0 from other ports");
+    assert_refused(guest, "mount_as rewritten 203.0.113.2");
+
+    step(guest, "finish && stop && move && sed -i /PrivilegedPort/d /pod/files/config/ganesha.conf");
+    step(guest, "start && connect $WRITER && mount_as admitted 203.0.113.3");
+    assert!(!step(guest, &check).ends_with(" 0 from other ports"));
 }
 
 #[test]

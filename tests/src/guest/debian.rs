@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 /// Loaded on demand.
-pub(super) const MODULES: [&str; 5] = ["virtio_blk", "dm-mod", "loop", "nfsv4", "veth"];
+pub(super) const MODULES: [&str; 7] =
+    ["virtio_blk", "dm-mod", "loop", "nfsv4", "veth", "nft_chain_nat", "nft_masq"];
 
 /// The part of `/init` that moves to the disk, and continues there with `/main`.
 pub(super) const SWITCH: &str = r"

@@ -62,6 +62,24 @@ pub(crate) fn check_with_release() -> Result<(), String> {
     check_values_file(&values, &program, &scratch).map_err(at(&program))
 }
 
+/// Writes the objects of `values-node.yaml` to `target/quoin-node/objects.json`, for the test that starts their pods.
+pub(crate) fn render_for_tests() -> Result<(), String> {
+    tools::chart::provide()?;
+    let dir = workspace::target().join("quoin-node");
+    workspace::empty_dir(&dir)?;
+    write_objects("values-node.yaml", &dir)
+}
+
+/// Writes `objects.json`: the chart with one of the files of values in `deploy/helm/tests`.
+fn write_objects(file: &str, dir: &Path) -> Result<(), String> {
+    let rendered = dir.join(format!("{}.yaml", VERSIONS[0]));
+    workspace::write(
+        &rendered,
+        workspace::output(helm("template", VERSIONS[0]).arg("--values").arg(cases().join(file)))?,
+    )?;
+    workspace::write(&dir.join("objects.json"), workspace::output(tools::chart::validator().arg(rendered))?)
+}
+
 fn values_files() -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for dir in [chart(), cases()] {

@@ -3,8 +3,9 @@
 use super::pods::containers;
 use super::{VERSIONS, cases, ensure, helm, items, text};
 use crate::architecture::Architecture;
+use crate::image;
 use crate::workspace::{self, at};
-use crate::{image, tools};
+
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
@@ -40,6 +41,12 @@ pub(super) fn check_values() -> Result<(), String> {
     let render = |value: &str| {
         workspace::output(template().args(["--show-only=templates/shares.yaml", "--set", value]))
     };
+    let servers_that_check = |value| render(value).map(|text| text.matches("PrivilegedPort = true;").count());
+    let counts = [
+        servers_that_check("shares.files.size=1Gi")?,
+        servers_that_check("shares.files.privilegedPorts=false")?,
+    ];
+    ensure(counts == [1, 0], "only `privilegedPorts: false` may let a node's ordinary users in")?;
     ensure(render("image.tag=this")? == render("image.tag=next")?, "a new Quoin changes the shares")
 }
 
@@ -105,8 +112,6 @@ pub(crate) fn pack_for_tests() -> Result<(), String> {
     let packages = dir.join("packages");
     image::nfs::write(&dir.join("files"), Architecture::native()?, &packages)?;
     fs::remove_dir_all(&packages).map_err(at(&packages))?;
-    let rendered = dir.join(format!("{}.yaml", VERSIONS[0]));
-    workspace::write(&rendered, workspace::output(&mut template())?)?;
-    workspace::write(&dir.join("objects.json"), workspace::output(tools::chart::validator().arg(rendered))?)?;
+    super::write_objects("values-shares.yaml", &dir)?;
     workspace::run(Command::new("tar").args(["-cf", "pod.tar", "files", "objects.json"]).current_dir(dir))
 }

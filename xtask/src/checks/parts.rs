@@ -96,7 +96,8 @@ fn provide(group: Group) -> Outcome {
         Group::Upgrades => last_release(),
         Group::Shares => check("server for shares", chart::shares::pack_for_tests)
             .and(check("kernel for shares", tools::guest::fetch_for_shares)),
-        Group::Install | Group::Machines | Group::Pacemaker | Group::ReleaseDebian13 => containers(),
+        Group::Machines => containers().and(check("the chart's pods", chart::render_for_tests)),
+        Group::Install | Group::Pacemaker | Group::ReleaseDebian13 => containers(),
         Group::LifecycleBoots | Group::LifecycleMounts => emulated(),
         Group::LifecycleDatabase => emulated().and(last_release()),
         Group::ReleaseFiles | Group::ReleaseEmulated => {

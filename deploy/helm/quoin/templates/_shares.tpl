@@ -76,6 +76,10 @@ EXPORT {
     SecType = sys;
     {{- /* The NFS driver creates directories as root, and kubelet gives them to a pod's fsGroup. */}}
     Squash = No_Root_Squash;
+    {{- /* The server believes whatever user a client names, so it must be a node's kernel. Only root can use such a port. */}}
+    {{- if dig "privilegedPorts" true (last .) }}
+    PrivilegedPort = true;
+    {{- end }}
     Access_Type = None;
     CLIENT {
         Clients = {{ join ", " (last .).clients }};
