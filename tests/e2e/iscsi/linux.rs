@@ -39,9 +39,11 @@ impl Linux {
         // On a smaller disk, ext4 takes blocks of 1 KiB.
         let target = create(&roles, a, "vol1", "512MiB").target;
         let guest = Guest::boot_initiator(&format!(
-            "portal={a} portal_b={b} target={target} naa={}\necho '{}' >/etc/multipath.conf\n{}",
+            "portal={a} portal_b={b} target={target} naa={}\necho '{}' >/etc/multipath.conf\n\
+             echo '{}' >>/etc/iscsi/iscsid.conf\n{}",
             identifier(&roles, "vol1", "naa"),
             from_manual("# /etc/multipath.conf"),
+            from_manual("# /etc/iscsi/iscsid.conf"),
             include_str!("linux.sh"),
         ));
         Self { guest, roles }
@@ -72,7 +74,6 @@ impl Linux {
 
     fn log_in(&mut self) {
         self.follow("--discover");
-        self.follow("node.session.auth");
         self.follow("$portal --login");
         self.run("[ /dev/disk/by-id/wwn-0x$naa -ef $disk ]");
         let queue = self.run("(cd /sys/block/sda/queue; cat physical_block_size rotational write_cache)");
@@ -147,7 +148,6 @@ impl Linux {
             "iscsiadm -m iface -I second -o update -n iface.initiatorname -v iqn.2026-01.org.example:host-2",
         );
         self.run("iscsiadm -m node -T $target -p $portal,1 -I second -o new");
-        self.follow("node.session.auth");
         self.run("iscsiadm -m node -T $target -I second --login");
         self.run("first=/dev/sda second=/dev/sdb; udevadm wait $second");
     }
@@ -201,7 +201,6 @@ impl Linux {
     fn log_in_with_multipath_and_digests(&mut self) {
         self.run("portal=$portal_b");
         self.follow("--discover");
-        self.follow("node.session.auth");
         self.run(
             "iscsiadm -m node -T $target -o update -n node.conn[0].iscsi.HeaderDigest -v CRC32C \
              -n node.conn[0].iscsi.DataDigest -v CRC32C",

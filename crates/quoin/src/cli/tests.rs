@@ -38,6 +38,27 @@ fn no_global_option_has_the_id_of_an_option_above_it() {
     }
 }
 
+/// Every user can see a command's arguments.
+#[test]
+fn no_option_takes_a_secret_itself() {
+    // These take the names of Kubernetes' Secrets, and of keys.
+    const NAMES: [&str; 3] = ["secrets", "key", "from_key"];
+    let (mut left, mut found) = (vec![program()], Vec::new());
+    while let Some(command) = left.pop() {
+        for option in command.get_arguments().filter(|option| option.get_action().takes_values()) {
+            let id = option.get_id().as_str();
+            let words = ["secret", "token", "pass", "credential", "key", "psk", "webhook"];
+            let value = option.get_value_names().map_or("", |names| names[0].as_str());
+            let is_path = ["FILE", "DIR", "PROGRAM"].iter().any(|end| value.ends_with(end));
+            if words.iter().any(|word| id.contains(word)) && !is_path && !NAMES.contains(&id) {
+                found.push(format!("{id} of {}", command.get_name()));
+            }
+        }
+        left.extend(command.get_subcommands().cloned());
+    }
+    assert_eq!(found, [""; 0]);
+}
+
 #[test]
 fn every_command_is_in_one_group_of_the_first_page() {
     let program = program();
