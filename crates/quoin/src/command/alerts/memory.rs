@@ -10,6 +10,7 @@ use quoin_disk::draft::{self, Options};
 use quoin_disk::{LockedFile, lock_file};
 use quoin_os::clock;
 use serde::{Deserialize, Serialize};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -58,7 +59,12 @@ pub(super) struct Files {
 impl Files {
     pub(super) fn open(given: Option<&Path>) -> Result<Self, Failure> {
         let dir = given.unwrap_or(Path::new(RUN_DIR));
-        let lock = fs::create_dir_all(dir).and_then(|()| lock_file(&dir.join("lock")));
+        // Whoever can open the lock can hold it, and so stop all alerts.
+        let lock = fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(dir)
+            .and_then(|()| lock_file(&dir.join("lock")));
         let lock = lock.map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => Failure::unavailable("another `quoin alerts run` has not ended yet"),
             _ => Failure::io(format!("use {}", dir.display()), &error)
