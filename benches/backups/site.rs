@@ -33,7 +33,9 @@ impl<'a> Site<'a> {
         let site = Self { dev, server: S3::start() };
         dev.control("stop", MOVER).ok();
         let credentials = format!("aws_access_key_id = writer\naws_secret_access_key = {SECRET}\n");
-        fs::write(site.config().with_file_name("credentials"), credentials).expect("a file");
+        let file = site.config().with_file_name("credentials");
+        fs::write(&file, credentials).expect("a file");
+        fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("a mode");
         let old = fs::read_to_string(site.config()).expect("the mover's file");
         let own = old.split("[repositories").next().unwrap_or_default();
         let key = old.lines().find(|line| line.starts_with("key_file")).expect("a key");

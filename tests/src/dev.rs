@@ -64,7 +64,7 @@ impl Dev {
     }
 
     fn prepare(program: PathBuf, base_options: Vec<String>, turn: Option<Turn>) -> Self {
-        let parent = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
+        let parent = crate::files::private_dir();
         Self { program, base_options, parent, supervisor: None, starts: 0, _turn: turn }
     }
 

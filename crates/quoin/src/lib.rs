@@ -30,6 +30,7 @@ mod manual;
 mod options;
 mod roles;
 mod runtime;
+mod secrets;
 mod systemd;
 mod transient;
 mod view;

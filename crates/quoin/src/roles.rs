@@ -5,6 +5,7 @@ use crate::failure::Failure;
 use crate::options::Logging;
 use crate::options::gateway::check_access_files;
 use crate::options::manager::check_ca;
+use crate::secrets::Secrets;
 use quoin_gateway_shell::{ListenAddress, RunError};
 use quoin_os::scheduling::Urgency;
 use quoin_service::flusher;
@@ -12,7 +13,7 @@ use quoin_service::logging::LogFormat;
 use quoin_service::shutdown::Replacement;
 use std::error::Error;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
 
@@ -27,7 +28,7 @@ pub(crate) fn cluster_manager(config: quoin_manager_shell::Config, logging: &Log
     let mut runtime = Builder::new_multi_thread();
     // One thread: two would wake each other for every message.
     runtime.worker_threads(1).thread_name("manager");
-    run(runtime, async |stop| quoin_manager_shell::run(config, stop).await)
+    run(runtime, config.secrets(), async |stop| quoin_manager_shell::run(config, stop).await)
 }
 
 /// Runs a storage node until SIGTERM. One thread owns its state and sockets, and starts those that wait for the disk.
@@ -37,7 +38,9 @@ pub(crate) fn storage_node(
 ) -> Result<(), Failure> {
     prepare("storage-node", &config.name, &config.data_dir, false, logging)?;
     Urgency::Prompt.apply();
-    run(Builder::new_current_thread(), async |stop| quoin_storage_node_shell::run(config, stop).await)
+    run(Builder::new_current_thread(), config.secrets(), async |stop| {
+        quoin_storage_node_shell::run(config, stop).await
+    })
 }
 
 /// Runs a gateway until SIGTERM. It starts further threads as it gets volumes.
@@ -56,7 +59,7 @@ pub(crate) fn gateway(config: quoin_gateway_shell::Config, logging: &Logging) ->
     }
     Urgency::Prompt.apply();
     let mut is_misconfigured = false;
-    let ran = run(Builder::new_current_thread(), async |stop| {
+    let ran = run(Builder::new_current_thread(), config.secrets(), async |stop| {
         let ran = quoin_gateway_shell::run(config, sockets, stop).await;
         is_misconfigured = matches!(ran, Err(RunError::UnexpectedSocket(_)));
         ran
@@ -95,7 +98,7 @@ pub(crate) fn mover(mut config: quoin_mover_shell::Config, logging: &Logging) ->
     let mut runtime = Builder::new_multi_thread();
     // Requests to repositories hash and encrypt whole packs, so they get other threads than the heartbeats.
     runtime.worker_threads(2).thread_name("mover");
-    run(runtime, async |stop| quoin_mover_shell::run(config, stop).await)
+    run(runtime, config.secrets(), async |stop| quoin_mover_shell::run(config, stop).await)
 }
 
 /// Runs the CSI controller plugin until SIGTERM.
@@ -104,13 +107,17 @@ pub(crate) fn csi_controller(
     logging: &Logging,
 ) -> Result<(), Failure> {
     start_logging("csi-controller", &quoin_service::host::name(), logging)?;
-    run(Builder::new_current_thread(), async |stop| quoin_csi::controller::run(config, stop).await)
+    run(Builder::new_current_thread(), config.secrets(), async |stop| {
+        quoin_csi::controller::run(config, stop).await
+    })
 }
 
 /// Runs the CSI node plugin until SIGTERM.
 pub(crate) fn csi_node(config: quoin_csi::node::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("csi-node", &config.name, logging)?;
-    run(Builder::new_current_thread(), async |stop| quoin_csi::node::run(config, stop).await)
+    run(Builder::new_current_thread(), config.secrets(), async |stop| {
+        quoin_csi::node::run(config, stop).await
+    })
 }
 
 /// Serves the disks of this machine until SIGTERM.
@@ -118,7 +125,7 @@ pub(crate) fn attach_daemon(config: quoin_attach::daemon::Config, logging: &Logg
     start_logging("attach-daemon", &quoin_service::host::name(), logging)?;
     warn(protect_relay());
     let ready = quoin_service::notify::ready;
-    run(Builder::new_current_thread(), async |stop| {
+    run(Builder::new_current_thread(), config.secrets(), async |stop| {
         let replacement = Replacement::listen();
         let is_announced = async move {
             stop.cancelled().await;
@@ -131,7 +138,9 @@ pub(crate) fn attach_daemon(config: quoin_attach::daemon::Config, logging: &Logg
 /// Runs the Kubernetes operator until SIGTERM.
 pub(crate) fn operator(config: quoin_kubernetes::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("csi-operator", &quoin_service::host::name(), logging)?;
-    run(Builder::new_current_thread(), async |stop| quoin_kubernetes::run(config, stop).await)
+    run(Builder::new_current_thread(), config.secrets(), async |stop| {
+        quoin_kubernetes::run(config, stop).await
+    })
 }
 
 /// Creates the directories of Unix sockets. A service manager creates `/run/quoin`; without one, nobody else does.
@@ -213,11 +222,13 @@ fn prepare(
 /// Runs a role to its end and logs how it ended.
 fn run<E: Error>(
     mut builder: Builder,
+    secrets: Vec<PathBuf>,
     role: impl AsyncFnOnce(CancellationToken) -> Result<(), E>,
 ) -> Result<(), Failure> {
     quoin_os::resources::raise_open_files_max();
     let runtime = builder.enable_all().build().map_err(|error| Failure::io("start a runtime", &error))?;
     let result = quoin_service::runtime::block_on(&runtime, async {
+        tokio::spawn(quoin_service::secrets::watch(secrets));
         role(quoin_service::shutdown::on_signal()).await
     });
     // Tasks that outlive the role (open streams of clients) must not delay the exit.

@@ -44,7 +44,7 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        let site = Self { dir: tempfile::tempdir().unwrap(), last_job: 0, accepted: None };
+        let site = Self { dir: quoin_e2e::files::private_dir(), last_job: 0, accepted: None };
         run(quoin(&["key", "generate", "--to"]).arg(site.path("key")), PATIENCE).ok();
         site
     }

@@ -78,7 +78,7 @@ impl Roles {
     fn prepare(setup: Setup) -> Self {
         let network = setup.has_network.then(Network::start);
         let turn = (!matches!(setup.version, Version::Beside(_))).then(Turn::take);
-        let dir = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
+        let dir = crate::files::private_dir();
         let listen: Vec<SocketAddr> = (0..setup.managers).map(|_| free_address()).collect();
         let managers = listen.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
         let manager_proxies = match &network {

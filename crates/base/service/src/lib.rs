@@ -1,8 +1,9 @@
-//! What all roles share when they run as a process: admin port, limits on connections, logs, signals, readiness, timers
-//! and busy polling.
+//! What all roles share when they run as a process: admin port, limits on connections, logs, signals, readiness, timers,
+//! busy polling, and what the machine's other users may reach.
 //!
 //! Options are not here: the binary hands each role a finished `Config`.
 
+pub mod accounts;
 pub mod admin;
 pub mod admission;
 pub mod alarm;
@@ -21,6 +22,7 @@ pub mod poll;
 pub mod processor;
 pub mod refusals;
 pub mod runtime;
+pub mod secrets;
 pub mod shutdown;
 pub mod spare_memory;
 pub mod support;

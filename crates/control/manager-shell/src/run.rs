@@ -206,6 +206,7 @@ fn start_driver(
         naming: config.naming.clone(),
         cluster_name: config.cluster_name.clone(),
         wall_clock: clock::unix_ms,
+        exposed_files: quoin_service::secrets::exposed,
         authorities: signer.authorities(),
         version: quoin_service::build::version(),
     };

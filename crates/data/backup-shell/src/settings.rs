@@ -102,6 +102,18 @@ struct Written {
 }
 
 impl Settings {
+    /// The files with its key and its credentials.
+    pub fn secret_files(&self) -> Vec<PathBuf> {
+        let mut files = vec![self.key_file.clone()];
+        if let Location::S3(S3 { access: Access::File(file), .. }) = &self.location {
+            files.push(file.clone());
+        }
+        if let Location::S3(S3 { encryption: Some(Encryption::CustomerKey(file)), .. }) = &self.location {
+            files.push(file.clone());
+        }
+        files
+    }
+
     /// The repositories in a file, by their names. Relative paths start at the file's directory.
     ///
     /// # Errors

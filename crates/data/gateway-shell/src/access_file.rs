@@ -10,6 +10,8 @@ use std::{fs, io};
 
 /// Enough for thousands of rules. Clients wait while the file is read.
 const FILE_BYTES_MAX: u64 = 4 << 20;
+/// Whoever can change the rules can use every volume. Who can read the secrets in them is checked with all other secrets.
+const WRITABLE_BY_OTHERS: u32 = 0o022;
 /// How often to check whether a file has changed. Each new client checks, too.
 pub(crate) const REFRESH_RULES: Duration = Duration::from_secs(2);
 
@@ -22,10 +24,6 @@ pub type NbdAccessFile = RulesFile<NbdRules>;
 pub trait FileRules: Default {
     /// The protocol's name.
     const PROTOCOL: &'static str;
-    /// The permissions that the file must not have.
-    const EXPOSING_MODE: u32;
-    /// What to do if it has them.
-    const EXPOSED_HINT: &'static str;
     /// What to do if it cannot be read.
     const UNREADABLE_HINT: &'static str;
 
@@ -38,8 +36,6 @@ pub trait FileRules: Default {
 
 impl FileRules for Rules {
     const PROTOCOL: &'static str = "iSCSI";
-    const EXPOSING_MODE: u32 = 0o077;
-    const EXPOSED_HINT: &'static str = "run `chmod 600` on it";
     const UNREADABLE_HINT: &'static str =
         "the gateway's user must own it; deploy/config/iscsi-access.toml is an example";
 
@@ -50,9 +46,6 @@ impl FileRules for Rules {
 
 impl FileRules for NbdRules {
     const PROTOCOL: &'static str = "NBD";
-    // It has no secrets, so others may read it.
-    const EXPOSING_MODE: u32 = 0o022;
-    const EXPOSED_HINT: &'static str = "run `chmod go-w` on it";
     const UNREADABLE_HINT: &'static str =
         "the gateway's user must be able to read it; deploy/config/nbd-access.toml is an example";
 
@@ -79,7 +72,7 @@ enum Cause {
     Unreadable(#[from] io::Error),
     #[error("it is not a plain file of at most 4 MiB")]
     NoFile,
-    #[error("its mode {0:04o} opens it to other users")]
+    #[error("its mode {0:04o} lets other users change it")]
     Exposed(u32),
     #[error(transparent)]
     Encoding(io::Error),
@@ -112,7 +105,7 @@ impl<R: FileRules> RulesFile<R> {
     /// Reads the file. Without one, nothing is allowed.
     ///
     /// # Errors
-    /// It cannot be read, is open to other users, or has a mistake.
+    /// It cannot be read, can be changed by other users, or has a mistake.
     pub fn open(path: Option<&Path>) -> Result<Self, AccessError> {
         let stamp = Cell::new(path.and_then(stamp));
         let rules = RefCell::new(Arc::new(path.map(load::<R>).transpose()?.unwrap_or_default()));
@@ -158,7 +151,7 @@ fn load<R: FileRules>(path: &Path) -> Result<R, AccessError> {
     read(path).map_err(|cause| {
         let hint = match &cause {
             Cause::Unreadable(_) | Cause::NoFile => R::UNREADABLE_HINT,
-            Cause::Exposed(_) => R::EXPOSED_HINT,
+            Cause::Exposed(_) => "run `chmod go-w` on it",
             Cause::Encoding(_) => "save it as UTF-8",
             Cause::Mistake(mistake) => mistake.hint,
         };
@@ -171,7 +164,7 @@ fn read<R: FileRules>(path: &Path) -> Result<R, Cause> {
     if !file.is_file() || file.size() > FILE_BYTES_MAX {
         return Err(Cause::NoFile);
     }
-    if file.mode() & R::EXPOSING_MODE != 0 {
+    if file.mode() & WRITABLE_BY_OTHERS != 0 {
         return Err(Cause::Exposed(file.mode() & 0o777));
     }
     let text = quoin_input::read_text(path).map_err(|error| match error.kind() {
@@ -199,8 +192,8 @@ mod tests {
             fs::set_permissions(&draft, Permissions::from_mode(mode)).unwrap();
             fs::rename(&draft, &path).unwrap();
         };
-        write(FILE, 0o640);
-        assert!(AccessFile::open(Some(&path)).unwrap_err().to_string().contains("mode 0640"));
+        write(FILE, 0o660);
+        assert!(AccessFile::open(Some(&path)).unwrap_err().to_string().contains("mode 0660"));
         write(&format!("\u{feff}{}", FILE.replace('\n', "\r\n")), 0o400);
         let file = AccessFile::open(Some(&path)).unwrap();
         let refreshed = || (file.refresh(), file.refresh(), file.rules().credentials("bob").is_some());

@@ -253,10 +253,15 @@ pub(super) async fn say_goodbye(shell: &Shell, in_use: &[VolumeId]) {
     }
 }
 
-/// Adds what only a real process has: a host name, and sockets to probe storage nodes with.
+/// Adds what only a real process has: a host name, files, and sockets to probe storage nodes with.
 fn with_host(heartbeat: v1::GatewayHeartbeatRequest) -> v1::GatewayHeartbeatRequest {
     let host = quoin_service::host::name();
-    v1::GatewayHeartbeatRequest { host, probes: true, ..heartbeat }
+    v1::GatewayHeartbeatRequest {
+        host,
+        exposed_files: quoin_service::secrets::exposed(),
+        probes: true,
+        ..heartbeat
+    }
 }
 
 async fn watch(gateway: Rc<Gateway>) {

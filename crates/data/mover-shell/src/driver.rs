@@ -142,6 +142,7 @@ impl Driver {
         request.restore_troubles.clone_from(&restores.troubles.borrow());
         request.sightings = self.lookout.sightings();
         request.host = Some(self.host.clone());
+        request.exposed_files = quoin_service::secrets::exposed();
         let reply = self.send(&request).await.map_err(|status| Refusal::from(&status).message);
         if self.metrics.set_contact(reply.as_ref().err()) {
             match &reply {

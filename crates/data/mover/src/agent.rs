@@ -142,6 +142,7 @@ impl Mover {
             attempts: attempts.collect(),
             leaving: false,
             host: None,
+            exposed_files: Vec::new(),
             restore_troubles: Vec::new(),
             sightings: Vec::new(),
         }

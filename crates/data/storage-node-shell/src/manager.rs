@@ -56,6 +56,7 @@ async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Ro
         request.unix_ms = clock::unix_ms();
         request.trial = is_trial;
         request.inventory = with_agent(shell, |agent, node| inventory(agent, node, cataloguer)).flatten();
+        request.exposed_files = quoin_service::secrets::exposed();
         let held_bytes = with_agent(shell, |_, node| node.engine().promisable() * EXTENT_BYTES).unwrap_or(0);
         request.filesystem = room.borrow().clone().map(|room| FilesystemRoom { held_bytes, ..room });
         let call =

@@ -126,6 +126,7 @@ impl Agent {
             // The shell has the wall clock and the catalog, and knows the filesystem.
             unix_ms: 0,
             trial: false,
+            exposed_files: Vec::new(),
             filesystem: None,
             inventory: None,
             machine: self.registration.machine.clone(),

@@ -1,4 +1,5 @@
-//! `--check-config`: finds what would stop a role at its start, and warns of what it would only complain about.
+//! `--check-config`: finds what would stop a role at its start or expose its secrets, and warns of what it would only
+//! complain about.
 //!
 //! It reads files with the code of the start. It writes and locks nothing, so the role may be running, and it calls
 //! nobody, so it uses up no token.
@@ -11,13 +12,14 @@ pub(crate) use machine::Machine;
 
 use crate::failure::{Failure, Kind};
 use crate::options::CheckArgs;
+use crate::secrets::{Secrets, refuse_exposed};
 use crate::{installed, transient, view};
 use std::fmt::Display;
 use std::path::Path;
 use unit::{Provided, Unit};
 
 /// A role's configuration.
-pub(crate) trait Check {
+pub(crate) trait Check: Secrets {
     /// Fails if the role could not start on this machine.
     fn check(&self, machine: &Machine) -> Result<(), Failure>;
 
@@ -55,6 +57,7 @@ pub(crate) fn run<C: Check>(
         warn(risk.text);
     }
     config.check(&Machine::new(provided)).map_err(|failure| Failure { kind: Kind::BadUsage, ..failure })?;
+    refuse_exposed(&config.secrets())?;
     view::print(&text).map(drop)
 }
 

@@ -4,6 +4,7 @@ use super::answer;
 use crate::client::{Client, Cluster};
 use crate::common_args::WithClient;
 use crate::failure::Failure;
+use crate::secrets::close_output;
 use crate::units::duration::{Period, human};
 use crate::view::{Report, table, words};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -88,6 +89,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
         managers,
     };
     let (token, listed) = issue(client, request).await?;
+    close_output();
     let text = token.to_text();
     let mut json = to_json(&listed);
     json["token"] = text.as_str().into();

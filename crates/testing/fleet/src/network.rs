@@ -135,6 +135,7 @@ impl Network {
             naming: Default::default(),
             cluster_name: None,
             wall_clock: || WALL_CLOCK.get(),
+            exposed_files: Vec::new,
             version: self.versions.get(&number).copied().unwrap_or(crate::VERSION).to_owned(),
         }
     }

@@ -22,6 +22,7 @@ mod nodes;
 mod refusals;
 mod report;
 mod restarts;
+mod secrets;
 mod seen;
 mod shutdowns;
 mod space;
@@ -116,6 +117,7 @@ pub(crate) struct Live {
     newcomers: BTreeMap<InstanceId, Newcomer>,
     inspections: Inspections,
     inquiries: Inquiries,
+    exposed_files: secrets::ExposedFiles,
     key_checks: KeyChecks,
     key_orders: KeyOrders,
     movers: BTreeMap<InstanceId, MoverReport>,
@@ -207,6 +209,7 @@ impl Live {
         self.inspections.retain(|node, _| state.nodes().contains_key(node));
         self.key_orders.retain(|_, order| now < order.until);
         self.tidy_revoked_gateways(state);
+        self.exposed_files.retain(|_, (at, _)| now.since(*at) <= patience);
         self.inquiries.tidy(now);
         self.clocks.tidy(now, patience);
         self.judge_own_clock(state);

@@ -380,6 +380,16 @@ impl Member {
         }
     }
 
+    fn pass_on_exposed_files(&mut self, now: Moment) {
+        let own = (self.identity.member.unwrap_or_default(), (self.config.exposed_files)());
+        let state = self.shared.state();
+        for (member, files) in std::mem::take(&mut self.exposed_files).into_iter().chain([own]) {
+            if let Some(number) = state.managers().get(&member).map(|manager| manager.number) {
+                self.shared.leader(now).live.hear_exposed_files(format_args!("manager {number}"), &files);
+            }
+        }
+    }
+
     fn due_commands(&mut self, now: Moment) -> Vec<Command> {
         self.admit_newcomers(now);
         self.shared.sample_usage(now);
@@ -388,6 +398,7 @@ impl Member {
         self.shared.leader(now).live.set_manager_hosts(&self.hosts);
         let clocks = std::mem::take(&mut self.clocks).into_iter();
         self.shared.leader(now).live.hear_manager_clocks(self.identity.member.unwrap_or_default(), clocks);
+        self.pass_on_exposed_files(now);
         let mut due = self.shared.leader(now).due(&self.shared.state(), surroundings);
         due.extend(self.announce_leadership());
         due.extend(self.manager_duties());
@@ -451,6 +462,7 @@ mod tests {
             naming: Naming::default(),
             cluster_name: None,
             wall_clock: || 0,
+            exposed_files: Vec::new,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             authorities: Vec::new(),
         };

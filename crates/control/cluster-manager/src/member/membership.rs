@@ -54,6 +54,7 @@ impl Member {
         if let Some(offset) = clock_offset(envelope.unix_ms, (self.config.wall_clock)()) {
             self.clocks.insert(envelope.from, offset);
         }
+        self.exposed_files.insert(envelope.from, envelope.exposed_files.clone());
         match crate::raft::parse_message(&envelope.message, envelope.from, member) {
             Ok(message) => self.consensus.on_message(message, now),
             Err(error) => tracing::warn!(from = envelope.from, %error, "a raft message is dropped"),

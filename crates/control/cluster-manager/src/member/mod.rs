@@ -82,6 +82,8 @@ pub struct MemberConfig {
     pub cluster_name: Option<String>,
     /// The wall clock, in milliseconds since 1970. It is shown to people, and policies follow it.
     pub wall_clock: fn() -> u64,
+    /// Its files with secrets that other users can read. It must not block.
+    pub exposed_files: fn() -> Vec<String>,
     /// The program's version. Other managers refuse one that is too old.
     pub version: String,
     /// The CAs whose keys its shell has. If there are any, a cluster that it founds is secure.
@@ -99,6 +101,8 @@ pub struct Member {
     hosts: BTreeMap<String, Host>,
     /// By how many milliseconds the wall clocks of other members were ahead, if they were heard since the last duties.
     clocks: BTreeMap<u64, i64>,
+    /// Likewise, their files with secrets that other users can read.
+    exposed_files: BTreeMap<u64, Vec<String>>,
     consensus: Consensus,
     shared: Arc<Shared>,
     random: Random,
@@ -178,6 +182,7 @@ impl Member {
             versions: BTreeMap::new(),
             hosts,
             clocks: BTreeMap::new(),
+            exposed_files: BTreeMap::new(),
             consensus,
             shared,
             random,

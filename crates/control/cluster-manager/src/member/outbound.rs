@@ -51,6 +51,7 @@ impl Member {
     /// Lets raft process the input, and sends its messages to the members' addresses.
     pub(super) fn exchange(&mut self, now: Moment, send: Outbox<'_>) -> Result<(), MemberError> {
         let unix_ms = (self.config.wall_clock)();
+        let exposed_files = self.config.exposed_files;
         let Self { consensus, peers, shared, identity, .. } = self;
         let from = identity.member.unwrap_or_default();
         let lacks_room = consensus.room().is_scarce();
@@ -68,6 +69,7 @@ impl Member {
                 process: peers.process().0.to_vec(),
                 for_process: route.process.0.to_vec(),
                 lacks_room,
+                exposed_files: exposed_files(),
                 message_bytes: 0,
                 unix_ms,
             };

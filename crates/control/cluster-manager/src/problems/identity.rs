@@ -1,4 +1,4 @@
-//! What is wrong with certificates, tokens, and the clocks by which those expire.
+//! What is wrong with certificates, tokens, the files that have them, and the clocks by which they expire.
 
 use super::nodes::outlook;
 use super::{Finding, Problem, Rank, Subject};
@@ -15,10 +15,13 @@ use std::time::Duration;
 
 /// How many refused joins are named, even in a whole status. Strangers decide how many there are.
 const JOINS_NAMED_MAX: usize = 5;
+/// The same for exposed files, whose paths may differ on every machine.
+const FILES_NAMED_MAX: usize = 8;
 
 pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     let clocks = view.live.wrong_clocks(view.state).into_iter().map(wrong_clock);
-    let problems = clocks.chain(unfinished_rotation(view)).chain(refused_joins(view));
+    let problems =
+        clocks.chain(unfinished_rotation(view)).chain(refused_joins(view)).chain(exposed_files(view));
     let of_cluster = problems.map(|problem| Subject::Cluster.has(problem));
     gateways(view).into_iter().chain(movers(view)).chain(of_cluster).collect()
 }
@@ -92,6 +95,20 @@ fn unfinished_rotation(view: &View<'_>) -> Option<Problem> {
         if awaited.is_empty() { String::new() } else { format!("it waits for {}; ", first_few(&awaited)) };
     let text = format!("the change of the CA is not finished, so the old one is still trusted; {waits}");
     Some((Rank::Notable, Remark::suggest(&text, "quoin identity rotate-ca", " continues it")))
+}
+
+/// Everything works, so the cluster stays healthy, and an upgrade that finds such a file goes on.
+fn exposed_files(view: &View<'_>) -> Vec<Problem> {
+    let files = view.live.exposed_files();
+    let named = files.iter().take(FILES_NAMED_MAX).map(|(path, processes)| {
+        format!(
+            "other users can read {path}, a secret of {}: close it with `chmod go=`, and replace it if they may have read it",
+            first_few(processes)
+        )
+    });
+    let more = files.len().saturating_sub(FILES_NAMED_MAX);
+    let rest = (more > 0).then(|| format!("other users can read {more} more of the files with secrets"));
+    named.chain(rest).map(|text| (Rank::Notable, text.into())).collect()
 }
 
 fn refused_joins(view: &View<'_>) -> Vec<Problem> {

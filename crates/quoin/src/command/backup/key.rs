@@ -2,6 +2,7 @@
 
 use super::RepositoryArgs;
 use crate::failure::Failure;
+use crate::secrets::refuse_exposed;
 use crate::view::Report;
 use crate::view::table::table;
 use clap::Subcommand;
@@ -39,6 +40,7 @@ pub(super) async fn run(command: &Command) -> Result<Report, Failure> {
 }
 
 async fn add(repository: &Repository, file: &Path) -> Result<Report, Failure> {
+    refuse_exposed(&[file.to_owned()])?;
     let added = hex::encode(&quoin_backup_shell::add_key_file(repository, file).await?);
     let current = hex::encode(&repository.key_file_id());
     let mut text = format!("key {added} opens the repository\n");

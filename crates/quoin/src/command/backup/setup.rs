@@ -2,10 +2,12 @@
 
 use super::RepositoryArgs;
 use crate::failure::Failure;
+use crate::secrets::refuse_exposed;
 use crate::view::Report;
 
 pub(super) async fn init(args: &RepositoryArgs) -> Result<Report, Failure> {
     let (name, settings) = args.settings()?;
+    refuse_exposed(&settings.secret_files())?;
     let (repository, is_new) = settings.init(args.patience()).await?;
     let (url, id) = (settings.url, quoin_types::hex::encode(&repository.id()));
     let text = match is_new {

@@ -8,6 +8,7 @@ use crate::common_args::{ClientArgs, Output};
 use crate::failure::Failure;
 use crate::options::CheckArgs;
 use crate::runtime::block_on;
+use crate::secrets::close_output;
 use crate::view::Report;
 use clap::{ArgGroup, Args, Subcommand};
 use commands::CommandLine;
@@ -111,6 +112,7 @@ fn log_in(client: &Client, url: &Address, name: &str) -> Result<Report, Failure>
             Failure::failed("you have no identity of your own in this cluster")
                 .hint("get one with `quoin login`, or give --identity")
         })?;
+    close_output();
     let link = sign_link(&person, &Principal::new(Role::ReadOnly, name), url)?;
     let text = format!(
         "this link logs you in as {}; it works once, for five minutes:\n{link}\n",
@@ -156,6 +158,7 @@ async fn serve_locally(args: &ClientArgs, listen: Option<SocketAddr>) -> Result<
     {
         return Err(status.into());
     }
+    close_output();
     let (output, lines) = (args.output, Arc::new(Lines::new(stdout())));
     let say = move |before: &str, link: &str| match output {
         Output::Json => lines.tell(format!("{}\n", json!({ "link": link })).as_bytes()),

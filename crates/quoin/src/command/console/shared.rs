@@ -11,6 +11,7 @@ use crate::options::file;
 use crate::options::membership::{is_token, not_a_file};
 use crate::options::setting::Text;
 use crate::runtime::block_on;
+use crate::secrets::Secrets;
 use quoin_console::{Access, Address, Certificate, Console};
 use quoin_identity::IdentityFile;
 use quoin_rpc::Managers;
@@ -141,6 +142,7 @@ impl Config {
     async fn serve(&self) -> Result<(), Failure> {
         let certificate = self.certificate()?;
         crate::roles::start_command_log("console", &self.own.name, self.log_format)?;
+        tokio::spawn(quoin_service::secrets::watch(self.secrets()));
         let addresses = self.addresses()?;
         let managers = Managers::new(&addresses).map_err(|error| Failure::bad_usage(error.to_string()))?;
         managers.security().forbid_plain_text();
@@ -154,6 +156,12 @@ impl Config {
         tracing::info!(listen = %self.listen, url = %self.url, "serving; people log in with `quoin console login`");
         console.serve(socket, certificate, stop).await;
         Ok(())
+    }
+}
+
+impl Secrets for Config {
+    fn secrets(&self) -> Vec<PathBuf> {
+        self.tls.iter().map(|(_, key)| key.clone()).chain(self.membership.secrets()).collect()
     }
 }
 

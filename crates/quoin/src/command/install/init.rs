@@ -12,6 +12,7 @@ use crate::command::token;
 use crate::common_args::Output;
 use crate::failure::Failure;
 use crate::options::manager::ClusterName;
+use crate::secrets::{close_output, refuse_exposed};
 use clap::Args;
 use quoin_api::v1::{CreateTokenRequest, DeleteTokenRequest};
 use quoin_cluster::commands::MACHINE_ROLES;
@@ -88,6 +89,7 @@ fn begin(args: &MachineArgs) -> Result<Record, Failure> {
 /// were lost, because its file may name no other manager.
 async fn found(host: &Host, record: &Record, name: Option<&ClusterName>) -> Result<(), Failure> {
     let service = Service::Manager;
+    refuse_exposed(&[CA_FILE.into()])?;
     if !service.file().exists() {
         if Service::Gateway.file().exists() {
             return Err(Failure::failed(format!(
@@ -135,6 +137,7 @@ async fn invite(host: &Host, record: &mut Record, managers: u32) -> Result<Optio
     if !host.step("create a token for the next machines") {
         return Ok(None);
     }
+    close_output();
     let request = terms(TOKEN_USES, managers, TOKEN_HOURS * 3_600_000);
     let (token, listed) = token::issue(&membership::as_admin(host)?, request).await?;
     record.token_id = Some(listed.id);

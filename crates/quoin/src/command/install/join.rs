@@ -12,6 +12,7 @@ use crate::common_args::Output;
 use crate::failure::Failure;
 use crate::files::cannot;
 use crate::options::membership::{is_token, not_a_file};
+use crate::secrets::refuse_exposed;
 use clap::Args;
 use quoin_api::v1::GetStatusRequest;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
@@ -242,7 +243,11 @@ fn check_cluster(record: &Record, token: &Token) -> Result<(), Failure> {
 /// `None` if the input is empty.
 fn read_token(file: Option<&Path>) -> Result<Option<Token>, Failure> {
     let text = match file.filter(|path| *path != Path::new("-")) {
-        Some(path) => read_file(path)?.as_bytes().to_vec(),
+        Some(path) => {
+            let text = read_file(path)?;
+            refuse_exposed(&[path.to_owned()])?;
+            text.as_bytes().to_vec()
+        }
         None => read_input().map_err(cannot("read", Path::new("standard input")))?,
     };
     if text.trim_ascii().is_empty() {

@@ -239,6 +239,7 @@ impl World {
             naming: Default::default(),
             cluster_name: None,
             wall_clock: super::policy::wall_clock,
+            exposed_files: Vec::new,
             version: super::VERSION.into(),
         };
         let now = process.clock.at(self.now);

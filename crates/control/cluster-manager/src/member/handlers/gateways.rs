@@ -219,6 +219,7 @@ pub(crate) fn heartbeat(
             cx.duties.probes.record(&gateway, &request.machine, &request.probed, cx.live.now());
             cx.duties.links.record(cx.state, cx.live, &gateway, &request.probed);
             cx.live.record_gateway_report(instance_id(&request.instance)?, request);
+            cx.live.hear_exposed_files(format_args!("gateway {gateway}"), &request.exposed_files);
             cx.live.record_key_results(&gateway, &request.key_results);
             // N8: clients wait for the leader's next step.
             let paused = request.attachments.iter().filter(|report| !report.pauses.is_empty());

@@ -50,6 +50,7 @@ pub(crate) fn heartbeat(
         let message = format!("a cluster has at most {MOVERS_MAX} movers");
         return Err(Refused::new(RefusalKind::Exhausted, "too_many_movers", message, "stop some of them"));
     }
+    cx.live.hear_exposed_files(format_args!("mover {}", request.name), &request.exposed_files);
     Ok(Step::Read)
 }
 

@@ -257,6 +257,7 @@ pub(crate) fn heartbeat(
         cx.hurry = known && request.leaving;
         if let Some(node) = cx.state.nodes().get(&node).filter(|_| known) {
             space_since = cx.live.record_space(cx.state, node, request);
+            cx.live.hear_exposed_files(format_args!("storage node {}", node.name), &request.exposed_files);
             cx.live.hear_node_clock(node.id, request.unix_ms, cx.unix_ms);
         }
     }
