@@ -16,6 +16,7 @@ pub mod host;
 pub mod listener;
 pub mod log_limit;
 pub mod logging;
+pub mod loopback;
 pub mod notify;
 pub mod output;
 pub mod poll;

@@ -9,6 +9,7 @@ use quoin_nbd::{
     BlockSizes, Errno, ExportError, ExportErrorKind, ExportInfo, ExportSummary, Handshake, Limits, Operation,
     Received, ReplyEncoder, Request, StatusExtent, Step, Transmission, status_flag,
 };
+use quoin_service::loopback::LoopbackUsers;
 use quoin_types::BLOCK_BYTES;
 use quoin_types::block::BlockState;
 use std::io;
@@ -30,6 +31,7 @@ const RECEIVE_BYTES: usize = 16 << 10;
 // In a box, so that this crate compiles the code. Otherwise every program that awaits it would.
 pub fn serve<'a>(
     listener: TcpListener,
+    users: &'a LoopbackUsers,
     image: &'a Image,
     cipher: Option<&'a Cipher>,
     name: &str,
@@ -44,7 +46,7 @@ pub fn serve<'a>(
         block_sizes: BlockSizes::default(),
         attachment: None,
     };
-    Box::pin(accept(listener, Server { image, cipher, export, on_error }))
+    Box::pin(accept(listener, Server { users, image, cipher, export, on_error }))
 }
 
 async fn accept(listener: TcpListener, server: Server<'_>) -> io::Error {
@@ -63,6 +65,7 @@ async fn accept(listener: TcpListener, server: Server<'_>) -> io::Error {
 }
 
 struct Server<'a> {
+    users: &'a LoopbackUsers,
     image: &'a Image,
     cipher: Option<&'a Cipher>,
     export: ExportInfo,
@@ -84,12 +87,19 @@ impl Server<'_> {
         stream: &mut TcpStream,
         input: &mut BytesMut,
     ) -> io::Result<Option<Transmission>> {
-        let find = |name: &str| match name.is_empty() || name == self.export.name {
-            true => Ok(self.export.clone()),
-            false => Err(ExportError::new(
+        let admitted =
+            self.users.admit(stream.peer_addr()?, stream.local_addr()?).await.map_err(|stranger| {
+                ExportError::new(ExportErrorKind::Policy, format!("{stranger}; see --loopback-users"))
+            });
+        let find = |name: &str| {
+            admitted.clone()?;
+            if name.is_empty() || name == self.export.name {
+                return Ok(self.export.clone());
+            }
+            Err(ExportError::new(
                 ExportErrorKind::Unknown,
                 format!("the only export is {}", self.export.name),
-            )),
+            ))
         };
         let mut handshake = Handshake::new(Limits::default());
         loop {
@@ -98,7 +108,7 @@ impl Server<'_> {
                 Step::Send(bytes) => stream.write_all(&bytes).await?,
                 Step::ListExports => {
                     let only = ExportSummary { name: self.export.name.clone(), description: String::new() };
-                    handshake.answer_list(Ok(&[only]));
+                    handshake.answer_list(admitted.clone().map(|()| std::slice::from_ref(&only)));
                 }
                 Step::OpenExport { name, .. } => handshake.answer_open(find(&name)),
                 Step::MetaContexts { export, .. } => {

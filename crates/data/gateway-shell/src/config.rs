@@ -3,6 +3,7 @@
 use crate::listen::ListenAddress;
 use quoin_keys::KeyStore;
 use quoin_rpc::membership::Membership;
+use quoin_service::loopback::LoopbackUsers;
 use quoin_tls::ClientCertificates;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
@@ -37,6 +38,9 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// The file with the [rules for NBD clients](quoin_gateway::access::NbdRules). Without it, everything is allowed.
     pub nbd_access_file: Option<PathBuf>,
+    /// Who is served on loopback without a certificate, a shared key or CHAP. If it is `None`, the access files decide, and
+    /// without one only root and the gateway's own user are served.
+    pub loopback_users: Option<LoopbackUsers>,
     /// The settings for iSCSI.
     pub iscsi: Iscsi,
     /// Where the keys of encrypted volumes are found.

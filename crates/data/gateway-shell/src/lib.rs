@@ -42,6 +42,7 @@ use quoin_os::clock;
 use quoin_rpc::Managers;
 use quoin_rpc::membership::Past;
 use quoin_service::busy_poll::BusyPoll;
+use quoin_service::log_limit::LogLimit;
 use quoin_service::shutdown::Replacement;
 use quoin_transport::{Loans, Senders, seldom};
 use quoin_types::InstanceId;
@@ -112,6 +113,7 @@ struct Gateway {
     portal: iscsi::Portal,
     /// `None`: every NBD client may use every volume.
     nbd_access: Option<nbd::Access>,
+    nbd_refusals: LogLimit<30>,
     tls: Option<tls::Credentials>,
 }
 
@@ -201,6 +203,7 @@ async fn run_local(
         attaching: Mutex::new(()),
         portal: iscsi::Portal::new(access),
         nbd_access,
+        nbd_refusals: LogLimit::default(),
         tls,
     });
     let mut admin = tokio::task::spawn_local(quoin_service::admin::serve(

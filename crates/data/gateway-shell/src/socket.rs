@@ -1,6 +1,7 @@
 //! A client's socket: TCP or Unix, plain or encrypted.
 
 use bytes::{Buf, BytesMut};
+use quoin_service::loopback::LoopbackUsers;
 use quoin_tls::{Session, TlsError};
 use quoin_transport::{MovingStream, Socket, Stream};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -163,6 +164,13 @@ impl ClientSocket {
     pub(super) fn acknowledged_bytes(&self) -> u64 {
         quoin_os::unread::pending_bytes(&self.plain)
             .map_or(0, |pending| self.sent_bytes().saturating_sub(pending))
+    }
+
+    /// Checks the user of a TCP client at this address, if it is on loopback. An error is the reason for refusing it.
+    pub(super) async fn check_user(&self, client: SocketAddr, users: &LoopbackUsers) -> Result<(), String> {
+        let server = self.local_address().ok_or("the connection has no address")?;
+        let admitted = users.admit(client, server).await;
+        admitted.map_err(|stranger| format!("{stranger}; see the gateway's setting `loopback_users`"))
     }
 
     /// The address that a TCP client has connected to.

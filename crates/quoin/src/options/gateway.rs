@@ -16,6 +16,7 @@ use quoin_gateway_shell::{
 };
 use quoin_keys::KeyStore;
 use quoin_service::logging::LogFormat;
+use quoin_service::loopback::LoopbackUsers;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -61,6 +62,8 @@ options! { GatewayOptions, GatewaySettings {
     tls_psk_file: PathBuf = "QUOIN_TLS_PSK_FILE", "FILE";
     /// Which NBD clients may use which volumes; without it, all may use all. Read again when it changes
     nbd_access_file: PathBuf = "QUOIN_NBD_ACCESS_FILE", "FILE";
+    /// The users who are served on loopback, besides root and the gateway's own: names, ids, or * for all. Others need a certificate, a shared key or CHAP [default: only those whom an access file admits]
+    loopback_users: LoopbackUsers = "QUOIN_LOOPBACK_USERS", "LIST";
     /// Which iSCSI initiators may use which volumes, and their CHAP secrets. Read again when it changes
     iscsi_access_file: PathBuf = "QUOIN_ISCSI_ACCESS_FILE", "FILE";
     /// Where iSCSI initiators reach this gateway: HOST:PORT,… [default: the iSCSI addresses in listen]
@@ -142,6 +145,7 @@ impl Settings for GatewaySettings {
             zone: if self.zone.is_empty() { None } else { self.zone.optional()?.map(|name| name.0) },
             tls: self.tls()?,
             nbd_access_file: self.nbd_access_file.optional()?,
+            loopback_users: self.loopback_users.optional()?,
             iscsi: self.iscsi()?,
             keys: KeyStore { dir: self.keys_dir.optional()?, command: self.key_command.optional()? },
             limits: self.limits()?,

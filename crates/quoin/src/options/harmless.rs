@@ -3,7 +3,7 @@
 const HARMLESS: &str = "admin_listen advertise busy_poll capacity client_memory_max client_requests_max clients_memory_max \
     cluster_name connections_max connections_per_address_max data_dir download_rate freeze_filesystems handshake_timeout heartbeat_interval id \
     ieee_company_id in_flight_max iscsi_advertise iscsi_target_prefix jobs_max join_namespace join_only journal_file_size journal_files keep_in_bin listen \
-    local_sockets log log_format machine managers metrics_per_volume name peer_timeout peers poll_every replace_after resync_rate \
+    local_sockets log log_format loopback_users machine managers metrics_per_volume name peer_timeout peers poll_every replace_after resync_rate \
     retained_max retained_total_max save_progress_every scrub_interval scrub_rate shutdown_wait socket_mode stall_timeout \
     tcp_congestion_control threads_max tick tls tls_client_certificates upload_rate zone";
 

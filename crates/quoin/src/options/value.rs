@@ -6,7 +6,9 @@ use crate::units::size::Size;
 use crate::units::whole_number;
 use quoin_cluster::rules;
 use quoin_gateway_shell::{ClientCertificates, ListenAddress};
+use quoin_service::accounts::Accounts;
 use quoin_service::logging::LogFormat;
+use quoin_service::loopback::LoopbackUsers;
 use rustix::net::sockopt::set_tcp_congestion;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV6, TcpListener};
 use std::path::{Path, PathBuf};
@@ -282,6 +284,24 @@ impl<T: Value> Value for List<T> {
             .map(|item| T::read(item).map_err(|reason| format!("`{item}`: {reason}")))
             .collect::<Result<_, _>>()?;
         if items.is_empty() { Err("the list is empty".to_owned()) } else { Ok(List(items)) }
+    }
+}
+
+impl Value for LoopbackUsers {
+    const HINT: &'static str =
+        "write names from /etc/passwd or ids, for example libvirt-qemu,1000, or * for all users";
+
+    fn read(text: &str) -> Result<Self, String> {
+        let users = text.split(',').map(str::trim).filter(|user| !user.is_empty());
+        if users.clone().any(|user| user == "*") {
+            return Ok(Self::All);
+        }
+        let accounts = Accounts::read();
+        let id = |user: &str| {
+            let id = user.parse().ok().or_else(|| accounts.id_of(user));
+            id.ok_or_else(|| format!("/etc/passwd has no user `{user}`"))
+        };
+        users.map(id).collect::<Result<_, _>>().map(Self::OwnAnd)
     }
 }
 

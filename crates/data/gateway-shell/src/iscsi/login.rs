@@ -96,6 +96,12 @@ impl<'a> Attempt<'a> {
     async fn open(&mut self, caller: Caller) -> Result<(), String> {
         let incoming = self.incoming;
         let applicant = self.set_applicant(caller);
+        if let (Some(users), None) = (&incoming.shell.config.loopback_users, &applicant.caller.user)
+            && let Err(reason) = incoming.socket.check_user(incoming.peer, users).await
+        {
+            self.deny(Denial::LocalUser(reason));
+            return Ok(());
+        }
         let Some(target) = &applicant.caller.target else {
             match applicant.check_new(|_, _| false) {
                 Ok(()) => self.login.accept(self.tsih),

@@ -10,7 +10,7 @@ use quoin_gateway::control::{OpenError, OpenErrorKind};
 use quoin_gateway::nbd::exported_volume;
 use quoin_nbd::{ExportError, ExportErrorKind};
 use quoin_os::clock;
-use quoin_service::log_limit::LogLimit;
+use quoin_service::loopback::LoopbackUsers;
 use quoin_tls::Session;
 use quoin_types::{SnapshotName, VolumeId};
 use std::path::Path;
@@ -23,13 +23,12 @@ pub(crate) struct Access {
     file: NbdAccessFile,
     /// Brings new rules to the sessions on all threads.
     in_use: watch::Sender<Arc<NbdRules>>,
-    refusals: LogLimit<30>,
 }
 
 impl Access {
     pub(crate) fn open(path: &Path) -> Result<Self, AccessError> {
         let file = NbdAccessFile::open(Some(path))?;
-        Ok(Self { in_use: watch::Sender::new(file.rules()), file, refusals: LogLimit::default() })
+        Ok(Self { in_use: watch::Sender::new(file.rules()), file })
     }
 
     fn current_rules(&self, metrics: &Metrics) -> Arc<NbdRules> {
@@ -44,18 +43,6 @@ impl Access {
             None => {}
         }
         self.file.rules()
-    }
-
-    /// The client is not told the reason, so this is where an operator finds it.
-    fn log_refusal(&self, peer: Peer, client: &NbdClient, export: &str, reason: &str) {
-        let Some(left_out) = self.refusals.count(clock::now()) else { return };
-        if left_out > 0 {
-            tracing::warn!(count = left_out, "more NBD clients were refused than were logged");
-        }
-        let names = client.certificate_names.join(", ");
-        let certificate = Some(names.as_str()).filter(|names| !names.is_empty());
-        let psk_identity = client.psk_identity.as_deref();
-        tracing::warn!(%peer, certificate, psk_identity, export, reason, "an NBD client is refused");
     }
 }
 
@@ -102,8 +89,40 @@ impl Gate<'_> {
         }
     }
 
+    /// The client may not be told the reason, so this is where an operator finds it.
+    fn note_refusal(&self, client: &NbdClient, export: &str, reason: &str) {
+        self.gateway.shell.metrics.nbd_refusals.inc();
+        let Some(left_out) = self.gateway.nbd_refusals.count(clock::now()) else { return };
+        if left_out > 0 {
+            tracing::warn!(count = left_out, "more NBD clients were refused than were logged");
+        }
+        let names = client.certificate_names.join(", ");
+        let certificate = Some(names.as_str()).filter(|names| !names.is_empty());
+        let psk_identity = client.psk_identity.as_deref();
+        tracing::warn!(peer = %self.peer, certificate, psk_identity, export, reason, "an NBD client is refused");
+    }
+
+    /// Refuses the machine's other users on loopback. The answer is the same for every export, so it can give the reason.
+    async fn check_user(&self, export: &str) -> Result<(), OpenError> {
+        let Peer::Tcp(address) = self.peer else { return Ok(()) };
+        let users = match (&self.gateway.shell.config.loopback_users, &self.gateway.nbd_access) {
+            (Some(users), _) => users,
+            (None, Some(_)) => return Ok(()),
+            (None, None) => &LoopbackUsers::OwnAnd(Vec::new()),
+        };
+        let client = self.client();
+        if !client.certificate_names.is_empty() || client.psk_identity.is_some() {
+            return Ok(());
+        }
+        self.socket.check_user(address, users).await.map_err(|reason| {
+            self.note_refusal(&client, export, &reason);
+            OpenError::new(OpenErrorKind::Denied, reason)
+        })
+    }
+
     /// The names of the volumes that the client may use.
     pub(super) async fn list(&self) -> Result<Vec<String>, OpenError> {
+        self.check_user("").await?;
         let shell = &self.gateway.shell;
         let mut names: Vec<String> =
             volumes::list(shell, |_| true).await?.into_iter().map(|(_, name)| name).collect();
@@ -116,6 +135,7 @@ impl Gate<'_> {
 
     /// Must come before anything else is done about an export. Pass all errors through [`Gate::conceal`].
     pub(super) async fn admit(&self, export: &str) -> Result<Pass, OpenError> {
+        self.check_user(export).await?;
         let Some(access) = &self.gateway.nbd_access else {
             return Ok(Pass {
                 rights: NbdRights { writes: true, snapshots: true, write_back: false },
@@ -138,8 +158,7 @@ impl Gate<'_> {
             Some(_) => "its rule in `nbd_access_file` lacks `snapshots = true`",
             None => "no [[allow]] rule in `nbd_access_file` gives it the volume",
         };
-        shell.metrics.nbd_refusals.inc();
-        access.log_refusal(self.peer, &client, export, reason);
+        self.note_refusal(&client, export, reason);
         Err(OpenError::new(OpenErrorKind::Unknown, reason))
     }
 

@@ -21,6 +21,9 @@ pub enum Denial {
     /// No rule is for this initiator.
     #[error("no [[allow]] rule in `iscsi_access_file` fits this initiator's name and address")]
     UnknownInitiator,
+    /// It is on loopback without CHAP, and its user is not served there, for this reason.
+    #[error("{0}")]
+    LocalUser(String),
     /// The rules allow no discovery.
     #[error("`discovery` is off in `iscsi_access_file`; log in with the target's name")]
     NoDiscovery,
@@ -48,9 +51,11 @@ impl Denial {
     /// The login's status (RFC 7143, 11.13.5).
     pub fn refusal(&self) -> Refusal {
         match self {
-            Self::UnknownInitiator | Self::NoDiscovery | Self::NotAnonymously(_) | Self::NotForUser(_) => {
-                Refusal::Forbidden
-            }
+            Self::UnknownInitiator
+            | Self::LocalUser(_)
+            | Self::NoDiscovery
+            | Self::NotAnonymously(_)
+            | Self::NotForUser(_) => Refusal::Forbidden,
             Self::ForeignName(_) | Self::NoVolume => Refusal::NotFound,
             Self::SecondConnection => Refusal::TooManyConnections,
             Self::NoSession => Refusal::NoSuchSession,

@@ -4,10 +4,12 @@ use super::lookup::BackupName;
 use crate::command::keys::KeyFlags;
 use crate::common_args::Output;
 use crate::failure::Failure;
+use crate::options::value::Value;
 use crate::view::Report;
 use clap::Args;
 use quoin_backup::{Error, Image, READ_AHEAD_BYTES};
 use quoin_mover::current::IfDamaged;
+use quoin_service::loopback::LoopbackUsers;
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
@@ -17,9 +19,12 @@ use tokio::net::TcpListener;
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     backup: BackupName,
-    /// Where to listen; whoever can connect to it can read the backup
+    /// Where to listen. Except on loopback, whoever can connect can read the backup
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:10809")]
     listen: SocketAddr,
+    /// The users who may read it on loopback, besides root and you: names, ids, or * for all
+    #[arg(long, value_name = "LIST", value_parser = LoopbackUsers::read)]
+    loopback_users: Option<LoopbackUsers>,
     #[command(flatten)]
     keys: KeyFlags,
 }
@@ -50,7 +55,8 @@ pub(super) async fn run(args: &ServeArgs, output: Output) -> Result<(), Failure>
             eprintln!("warning: {error}");
         }
     };
-    let serving = quoin_backup_shell::serve(listener, &image, cipher.as_ref(), &found.name, &warn);
+    let users = args.loopback_users.clone().unwrap_or(LoopbackUsers::OwnAnd(Vec::new()));
+    let serving = quoin_backup_shell::serve(listener, &users, &image, cipher.as_ref(), &found.name, &warn);
     let served = interrupted.run_until_cancelled(serving);
     served.await.map_or(Ok(()), |error| Err(Failure::io("accept a connection", &error)))
 }

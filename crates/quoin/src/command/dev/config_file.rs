@@ -97,6 +97,8 @@ fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
         Role::Gateway => {
             set("name", member.name.clone());
             set("keys_dir", layout.keys().display().to_string());
+            // Every user can reach the storage nodes of an open cluster anyway.
+            set("loopback_users", if state.secure { "0" } else { "*" }.to_owned());
             let serves_iscsi = member.n == 1;
             if serves_iscsi
                 && let Some((file, advertise)) =

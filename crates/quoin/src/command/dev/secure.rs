@@ -3,10 +3,12 @@
 use crate::client::{Client, Cluster};
 use crate::command::token;
 use crate::common_args::{ClientArgs, Output};
+use crate::data_dir::make_private;
 use crate::dev_cluster::layout::Layout;
 use crate::dev_cluster::member::{Member, Role};
 use crate::dev_cluster::state::State;
 use crate::failure::Failure;
+use crate::secrets::close_output;
 use quoin_api::v1::{CreateTokenRequest, ListIdentitiesRequest};
 use quoin_identity::{Authority, IdentityFile, Trust, write_private};
 use quoin_types::identity::{self, Certified, Principal};
@@ -15,8 +17,14 @@ use std::time::Duration;
 const INVITE_WITHIN: Duration = Duration::from_secs(3);
 const TOKEN_LIFETIME_MS: u64 = 3_600_000;
 
-/// Creates whatever is missing.
+/// Closes the cluster's directory to other users, and creates whatever is missing.
 pub(super) fn prepare(layout: &Layout, state: &State) -> Result<(), Failure> {
+    // Some filesystems have no modes.
+    if let Err(error) = make_private(layout.dir(), false) {
+        eprintln!("warning: other users may be able to read {}: {error}", layout.dir().display());
+    }
+    // The output has a link to the console.
+    close_output();
     if !layout.ca().exists() {
         write_private(&layout.ca(), Authority::generate()?.as_bytes(), false)?;
     }
