@@ -8,4 +8,5 @@ mod disks;
 pub(crate) mod drill;
 mod install;
 mod networks;
+mod private;
 mod released;

@@ -4,7 +4,7 @@
 use crate::tools::{backups, grpc, python};
 use crate::workspace;
 
-const DIRS: [&str; 3] = ["deploy/api", "tests/decoder", "xtask/src"];
+const DIRS: [&str; 4] = ["deploy/api", "tests/decoder", "tests/e2e", "xtask/src"];
 const RUFF: [&str; 4] = ["--isolated", "--no-cache", "--line-length=120", "--target-version=py311"];
 /// Errors, likely bugs, the order of imports, and outdated or roundabout code.
 const RULES: &str = "--select=E,W,F,I,B,UP,SIM,RUF";
