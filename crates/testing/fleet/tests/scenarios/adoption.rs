@@ -133,13 +133,28 @@ fn a_deleted_volume_gives_way_to_the_one_that_has_its_name() {
     let mut fleet = with_monday(SMALL);
     lose_first_manager(&mut fleet);
     let old = named(&fleet, "db").id;
-    fleet.call(v1::DeleteVolumeRequest { name: "db".into(), ..Default::default() }).unwrap();
+    fleet.call(v1::DeleteVolumeRequest { name: "db".into(), now: true, ..Default::default() }).unwrap();
     rest(&mut fleet);
     create(&mut fleet, "db", 3, None).unwrap();
     let new = named(&fleet, "db").id;
     fleet.managers.recover_from_first();
     until_adopted(&mut fleet);
     assert_eq!([named(&fleet, "db").id, named(&fleet, &format!("recovered-{old}")).id], [new, old]);
+}
+
+#[test]
+fn a_volume_that_was_undeleted_stays_out_of_the_bin_and_one_that_was_deleted_gets_a_new_day() {
+    let mut fleet = with_monday(SMALL);
+    create(&mut fleet, "logs", 3, None).unwrap();
+    bin::to_bin(&mut fleet, "db");
+    lose_first_manager(&mut fleet);
+    bin::undelete(&mut fleet, "db", "").unwrap();
+    let logs = bin::to_bin(&mut fleet, "logs");
+    rest(&mut fleet);
+    fleet.managers.recover_from_first();
+    until_adopted(&mut fleet);
+    assert_eq!(everything(&fleet), ["db", "db@monday", "logs~"]);
+    assert!(named(&fleet, &logs).bin().unwrap().in_doubt);
 }
 
 #[test]
