@@ -1,7 +1,7 @@
 //! Brings a recovered state up to date from the inventories of the running storage nodes (rule C10).
 //!
 //! A volume of which the disks know more than the state is put together as in a rebuild. It keeps the segments that
-//! have not changed, and what no disk knows, such as its publications. No volume is deleted on the word of a disk.
+//! have not changed, and what no disk knows, such as its publications. A volume that the disks lack stays as it is.
 
 use super::segment::Found;
 use super::volume::{Remains, is_sound, spare_name};
