@@ -243,7 +243,7 @@ fn a_copy_that_was_outdated_and_has_become_the_newer_one_wins() {
 }
 
 #[test]
-fn only_the_operator_gives_up_a_copy_that_may_be_the_newer_one() {
+pub(crate) fn only_the_operator_gives_up_a_copy_that_may_be_the_newer_one() {
     let mut fleet = with_newer_outdated_copy();
     fleet.nodes[1].kill();
     fleet.managers.recover_without(&["node-2"], false);

@@ -31,6 +31,7 @@ const SCENARIOS: &[(&str, fn())] = &[
     ("UnpinBackup", restores::a_restored_volume_has_the_backups_settings_and_keeps_its_pin_until_it_is_full),
     ("RepairSeries", series::a_head_that_is_lost_or_damaged_stops_all_jobs_until_it_is_repaired),
     ("SetContent", publications::nothing_that_clients_may_have_used_is_formatted),
+    ("adoption", adoption::only_the_operator_gives_up_a_copy_that_may_be_the_newer_one),
     ("bin", bin::it_counts_as_free_and_makes_room_with_what_lived_briefly),
     ("temporary", drills::a_drills_volume_is_not_filled_has_none_of_the_backups_labels_and_goes_with_its_pin_when_it_is_left),
     ("policies backups", clocks::clocks_that_jump_by_years_cost_no_snapshot_and_no_backup),
@@ -46,7 +47,7 @@ const HARMLESS_REQUESTS: &str = "CreateVolume UndeleteVolume ResizeVolume Modify
     SetQuota SetOvercommit RenameCluster DeletePolicy CreateBackup PlanRestore RecordDrill CreateStandby DemoteVolume \
     WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken RevokeIdentity RequireIdentities RotateAuthority \
     ReportReplicas Attach Detach SetReservations AnnounceLogin Join";
-const HARMLESS_DUTIES: &str = "health adoption ended turns damage disk_errors groups reached comparisons gateway_events stranded \
+const HARMLESS_DUTIES: &str = "health ended turns damage disk_errors groups reached comparisons gateway_events stranded \
     awaited_notices nearby hosts probes links troubles setbacks abandoned abandoned_clones unclaimed_pins fault_events";
 
 macro_rules! effects {
