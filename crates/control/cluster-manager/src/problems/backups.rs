@@ -70,12 +70,15 @@ fn failed(view: &View<'_>) -> Vec<Remark> {
     // A backup to a repository that has taken over the name counts, too.
     let mut named = BTreeSet::new();
     let last = last.filter(|job| named.insert((job.volume_id, job.repository.clone())));
-    last.filter(|job| job.stage == JobStage::Failed && view.state.living(job.volume_id).is_ok())
-        .map(|job| {
-            let hint = if job.hint.is_empty() { String::new() } else { format!("; {}", job.hint) };
-            Remark::from_stored_hint(&hint).prefixed(&format!("{} has failed: {}", job.title(), job.trouble))
-        })
-        .collect()
+    last.filter(|job| {
+        job.stage == JobStage::Failed
+            && view.state.living(job.volume_id).is_ok_and(|volume| view.state.is_wanted(volume))
+    })
+    .map(|job| {
+        let hint = if job.hint.is_empty() { String::new() } else { format!("; {}", job.hint) };
+        Remark::from_stored_hint(&hint).prefixed(&format!("{} has failed: {}", job.title(), job.trouble))
+    })
+    .collect()
 }
 
 fn progress(view: &View<'_>, job: &Job) -> Remark {

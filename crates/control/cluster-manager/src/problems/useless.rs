@@ -14,7 +14,10 @@ use std::collections::BTreeMap;
 /// own have their line already.
 pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     let mut worst: BTreeMap<NodeId, (usize, &Trouble)> = BTreeMap::new();
-    for trouble in view.duties.troubles.notable(*view) {
+    let is_in_bin = |trouble: &&Trouble| {
+        view.state.living(trouble.segment.volume).is_ok_and(|volume| view.state.is_expendable(volume))
+    };
+    for trouble in view.duties.troubles.notable(*view).filter(|trouble| !is_in_bin(trouble)) {
         let (count, known) = worst.entry(trouble.node).or_insert((0, trouble));
         *count += 1;
         if (!trouble.is_new, trouble.idle) > (!known.is_new, known.idle) {
