@@ -54,9 +54,9 @@ fn start(machine: &Machine, objects: &[Value], workload: &Value, token_terms: &s
             let stand_in =
                 STAND_INS.iter().find(|(name, _)| container["name"] == *name).map(|(_, script)| *script);
             if list == "containers" && stand_in.is_none() {
-                pod.start(container)
+                pod.start(container);
             } else {
-                pod.run(container, stand_in)
+                pod.run(container, stand_in);
             }
         }
     }

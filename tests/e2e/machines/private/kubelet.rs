@@ -84,9 +84,11 @@ impl<'a> Pod<'a> {
     /// Starts a container, and lets it run.
     pub(super) fn start(&self, container: &Value) {
         let unit = format!("{}-{}", self.name, text(&container["name"]));
-        self.machine.write(&format!("/root/{unit}"), &self.script(container, None));
+        self.machine.write(&format!("/srv/test/{unit}"), &self.script(container, None));
         self.machine
-            .sh(&format!("systemd-run --unit={unit} -p Restart=always unshare --mount sh -e /root/{unit}"))
+            .sh(&format!(
+                "systemd-run --unit={unit} -p Restart=always unshare --mount sh -e /srv/test/{unit}"
+            ))
             .ok();
     }
 

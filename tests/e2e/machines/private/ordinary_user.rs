@@ -96,8 +96,8 @@ impl<'a> OrdinaryUser<'a> {
     fn try_files(&self, entered: &Entered<'_>, secrets: &[&str]) -> Vec<String> {
         // Files may vanish meanwhile.
         let files = self.machine.sh(&format!("{FIND} -type f,b -cnewer {CLIENT} -print")).stdout;
-        self.machine.write("/root/secrets", &secrets.join("\n"));
-        let search = "xargs -d '\\n' grep --devices=skip -lsF -f /root/secrets";
+        self.machine.write("secrets", &secrets.join("\n"));
+        let search = "xargs -d '\\n' grep --devices=skip -lsF -f secrets";
         let with_secrets = self.machine.sh_with_input(search, &files).stdout;
         let has_text =
             with_secrets.lines().any(|file| file.starts_with("/var/lib/quoin/") && file.ends_with("/data"));
