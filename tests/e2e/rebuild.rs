@@ -97,7 +97,7 @@ fn all_managers_are_lost_while_clients_write_and_one_copy_is_behind() {
         if shown["volumes"][0]["snapshots"] == 1 { Ok(()) } else { Err(shown.to_string()) }
     });
     roles.kill("node-3");
-    roles.quoin(&["volume", "delete", "deleted", "--yes"]).ok();
+    roles.quoin(&["volume", "delete", "deleted", "--now", "--yes"]).ok();
     until_catalogued(&roles, &NODES[..2]);
     let before = settings(&roles);
 

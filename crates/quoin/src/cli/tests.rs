@@ -178,7 +178,7 @@ fn every_command_is_harmless_or_in_the_table_of_what_destroys_data() {
         manager transfer-leader, cluster rename, cluster usage, login, token create, token list, token delete, identity init, \
         identity list, identity revoke, identity require, identity rotate-ca, key generate, cluster-manager, storage-node, \
         gateway list, gateway forget, mover, attach-daemon, csi controller, csi node, csi operator, csi manifest, csi zone, \
-        csi ca, support-bundle, completions";
+        csi ca, support-bundle, completions, man-pages, before-shutdown, freeze-filesystem, mount-helper";
     let rows =
         MANUAL.split("## By the leader").next().unwrap().lines().filter_map(|row| row.split('|').nth(2));
     let destructive = rows.flat_map(|cell| cell.split('`').skip(1).step_by(2));

@@ -200,7 +200,7 @@ impl Cluster {
     /// Returns the figures from before the reboot, which would hide what only grows in memory.
     fn month(&mut self, span: &Span) -> Figures {
         self.replace_disk();
-        self.have_wrong_clocks();
+        self.set_clocks_back();
         for _ in 0..span.days_per_month * 24 {
             self.next_hour();
             if self.hour.is_multiple_of(span.hours_between_claims) {
@@ -264,6 +264,7 @@ fn snapshot_since(fleet: &Fleet, volume: &str, unix_ms: u64) -> Option<SnapshotI
 fn nothing_keeps_growing() {
     let span = if std::env::var_os("QUOIN_WHOLE_YEAR").is_some() { Span::year() } else { Span::brief() };
     let mut cluster = Cluster::new(&span);
+    cluster.set_a_clock_ahead();
     let mut months = Vec::new();
     for _ in 0..span.months {
         months.push(cluster.month(&span));
@@ -271,4 +272,6 @@ fn nothing_keeps_growing() {
     }
     cluster.assert_work_was_done(&span);
     assert_eq!(figures::complaints(&months, span.full_after), [""; 0]);
+    assert!(!cluster.has_snapshots_from_the_future());
+    cluster.set_a_clock_ahead();
 }
