@@ -3,6 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::{Cluster, Dev, Ran, until};
 use serde_json::json;
+use std::ops::Range;
 
 const MIB: usize = 1 << 20;
 
@@ -58,17 +59,19 @@ fn a_volume_that_a_script_has_deleted_comes_back_with_its_data_and_snapshots() {
 #[test]
 fn the_bin_gives_way_to_writes_and_is_emptied_after_its_time() {
     let dev = Dev::start(&["--size", "1GiB", "--set", "storage-node.capacity=512MiB"]);
-    let fill = |volume: &str, mib: u64| {
+    let fill = |volume: &str, mibs: Range<u64>| {
         let mut client = dev.try_nbd(volume).unwrap();
-        (0..mib).for_each(|at| client.write(at << 20, &vec![7; MIB]).unwrap());
+        mibs.for_each(|at| client.write(at << 20, &vec![7; MIB]).unwrap());
         client.flush().unwrap();
     };
     run(&dev, "volume create old --size 1GiB").ok();
-    fill("old", 300);
+    fill("old", 0..300);
     run(&dev, "volume delete old").ok();
     assert_eq!(names(&dev).unwrap(), ["old~2", "vol1"]);
-    fill("vol1", 300);
+    // This passes 80 %. The rest of so small a disk would be full before the next heartbeats.
+    fill("vol1", 0..130);
     until_left(&dev, &["vol1"]);
+    fill("vol1", 130..300);
     assert!(run(&dev, "events").ok().stdout.contains("old~2 has left the bin early, because the disk of"));
 
     dev.restart_with("cluster-manager-1", "keep_in_bin", Some("\"2s\""));

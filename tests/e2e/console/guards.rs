@@ -50,7 +50,7 @@ fn only_its_own_pages_in_a_browser_that_has_logged_in_can_use_it() {
 
     // The page was opened before the name went to another volume.
     let id = dev.json(&["volume", "show", "new"])["id"].clone();
-    quoin(&dev, "volume delete new --yes");
+    quoin(&dev, "volume delete new --now --yes");
     until("the name to be free", PATIENCE, || {
         let ran = dev.quoin(&["volume", "create", "new", "--size", "2GiB"]);
         if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }

@@ -40,7 +40,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
     (
         &[Admin],
         "Cluster",
-        "RenameCluster ForgetSource DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
+        "RenameCluster UndeleteVolume ForgetSource DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
          SalvageVolume VerifyVolume ForgetGateway LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
