@@ -82,13 +82,14 @@ fn despite_kills<T>(dev: &Dev, tripwire: &Tripwire, call: impl Fn(&Controller) -
 
 #[test]
 fn a_claim_returns_whole_wherever_the_controller_is_killed() {
-    let mut dev = Dev::start(&["--size", "1MiB", "--set", "cluster-manager.keep_in_bin=1s"]);
+    let mut dev = Dev::start(&["--size", "1MiB"]);
     let (plugin, mut content) = (Controller::start(&dev, &[]), vec![0; SIZE as usize]);
     let id = until_provisioned(&plugin, &returning("pvc-1", "shop/db")).volume_id;
     use_claim(&dev, &plugin, "pvc-1", &id, &mut content, 1);
     back_up(&dev, "pvc-1", "monday");
     drop(plugin);
     lose_cluster(&mut dev);
+    dev.restart_with("cluster-manager-1", "keep_in_bin", Some("\"1s\""));
     // The mover has opened its repository.
     until("a listing", PATIENCE, || {
         dev.quoin(&["backup", "list"]).code.filter(|code| *code == 0).ok_or(String::new())
