@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 
 const METRICS_PAGE: &str = "docs/reference/metrics.md";
 /// The metrics that only Kubernetes, a volume's limit, `metrics_per_volume` or a refusal brings.
-const NOT_IN_A_PLAIN_CLUSTER: [&str; 14] = [
+const NOT_IN_A_PLAIN_CLUSTER: [&str; 15] = [
     "quoin_claims_grown_total",
     "quoin_csi_calls_total",
+    "quoin_claims_without_volumes",
     "quoin_csi_devices",
     "quoin_failover_nodes",
     "quoin_failover_pods_deleted_total",

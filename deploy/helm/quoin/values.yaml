@@ -246,6 +246,9 @@ backup:
   #     kmsKeyId: alias/backups
   #     # Instead of those two, has the server encrypt with the Secret's entry `customer-key` (SSE-C).
   #     customerKey: false
+  #     # Every object is read back within this time, or `never`, but at most at this rate. A cloud charges for that.
+  #     readBackEvery: 30d
+  #     readBackRate: 100Mbit/s
   #   nas:
   #     # A directory that the user 65532 can write to. The Secret needs only `key`.
   #     nfs: {server: nas.example.net, path: /export/quoin}

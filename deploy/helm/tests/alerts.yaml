@@ -65,16 +65,24 @@ tests:
       - {series: 'quoin_manager_backup_drills_failed{repository="good"}', values: 1+0x20 0+0x49}
       - {series: 'quoin_manager_backup_drills_late{repository="bad"}', values: 2+0x70}
       - {series: 'quoin_manager_backup_drills_late{repository="good"}', values: 0+0x40 2+0x29}
+      - {series: 'quoin_manager_backup_repository_unwritable{repository="bad"}', values: 0+0x50 1+0x19}
+      - {series: 'quoin_manager_backup_repository_unwritable{repository="good"}', values: 0+0x66 1+0x3}
+      - {series: 'quoin_manager_backup_read_back_late{repository="bad"}', values: 1+0x70}
+      - {series: 'quoin_manager_backup_read_back_late{repository="good"}', values: 0+0x40 1+0x29}
+      - {series: quoin_claims_without_volumes, values: 0+0x60 160+0x9}
       # Nobody leads for a minute.
       - {series: 'quoin_manager_backup_collections_blocked{pod="a",repository="bad"}', values: 1+0x29 stale}
       - {series: 'quoin_manager_backup_collections_blocked{pod="b",repository="bad"}', values: _x31 1+0x39}
       - {series: 'quoin_manager_backup_collections_blocked{pod="b",repository="good"}', values: 0+0x70}
     promql_expr_test:
-      - expr: count by (alertname, policy, repository) (ALERTS{alertname=~"QuoinBackup.*|QuoinPolicyLate", alertstate="firing"})
+      - expr: count by (alertname, policy, repository) (ALERTS{alertname=~"QuoinBackup.*|QuoinPolicyLate|QuoinClaimWithoutVolume", alertstate="firing"})
         eval_time: 70m
         exp_samples:
           - {labels: '{alertname="QuoinBackupLate",policy="skipping"}', value: 1}
           - {labels: '{alertname="QuoinBackupLate",policy="stuck"}', value: 1}
+          - {labels: '{alertname="QuoinBackupRepositoryUnwritable",repository="bad"}', value: 1}
+          - {labels: '{alertname="QuoinBackupReadBackLate",repository="bad"}', value: 1}
+          - {labels: '{alertname="QuoinClaimWithoutVolume"}', value: 1}
           - {labels: '{alertname="QuoinBackupCheckFailed",repository="bad"}', value: 1}
           - {labels: '{alertname="QuoinBackupCheckLate",repository="bad"}', value: 1}
           - {labels: '{alertname="QuoinBackupDrillFailed",repository="bad"}', value: 1}

@@ -11,6 +11,7 @@ mod limit;
 mod mishaps;
 mod mover;
 pub(crate) mod policies;
+mod read_back;
 mod restore;
 pub(crate) mod returning;
 mod s3;

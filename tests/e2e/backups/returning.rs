@@ -178,6 +178,39 @@ fn a_claim_lives_on_through_lost_clusters_and_its_own_deletion() {
 }
 
 #[test]
+fn a_claim_keeps_its_last_writes_through_changes_of_class_and_short_lives() {
+    let mut dev = Dev::start(&["--size", "1MiB"]);
+    let (plugin, mut content) = (Controller::start(&dev, &[]), vec![0; SIZE as usize]);
+    let live = |name: &str, class: &[(&str, &str)], content: &mut [u8], version: u64| {
+        let id = until_provisioned(&plugin, &claim_request(name, "shop/db", class)).volume_id;
+        use_claim(&dev, &plugin, name, &id, content, version);
+        until_full(&dev, name);
+        plugin.delete(&id).unwrap();
+    };
+    live("pvc-1", &CLASS, &mut content.clone(), 1);
+    // It starts afresh in another class, which has neither a last snapshot nor a backup.
+    live("pvc-2", &[], &mut content, 2);
+    live("pvc-3", &CLASS, &mut content, 3);
+    let given_up = volume_names(&dev).into_iter().find(|name| name.starts_with("pvc-1~")).unwrap();
+    run(&dev, &format!("volume set {given_up} --remove-label csi.quoin.io/returns"));
+
+    // No life lasts for the hour that a first backup waits.
+    run(&dev, "policy set nightly --every 1d --keep 9 --prefix pvc- --repository local");
+    live("pvc-4", &CLASS, &mut content, 4);
+    until("the last backups", PATIENCE, || match dev.try_json(&["backup", "list"])?["backups"].take() {
+        backups if backups.as_array().unwrap().len() == 2 => Ok(()),
+        backups => Err(backups.to_string()),
+    });
+    run(&dev, "backup restore pvc-3@latest --to copy --wait");
+    run(&dev, "backup create copy");
+    drop(plugin);
+    lose_cluster(&mut dev);
+    let plugin = Controller::start(&dev, &[]);
+    let id = until_provisioned(&plugin, &returning("pvc-5", "shop/db")).volume_id;
+    use_claim(&dev, &plugin, "pvc-5", &id, &mut content, 5);
+}
+
+#[test]
 fn a_claim_with_a_backup_never_gets_an_empty_volume_whatever_its_repository_does() {
     let mut dev = Dev::start(&["--size", "1MiB"]);
     let (plugin, mut content) = (Controller::start(&dev, &[]), vec![0; SIZE as usize]);

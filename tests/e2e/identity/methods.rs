@@ -25,16 +25,20 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         "Cluster",
         "GetVolume ListVolumes GetCapacity ListSnapshots ListGateways ListNodes GetNode GetStatus GetLastKnown ListManagers ListEvents \
          GetQuotas ListPolicies GetFilesystems ListBackupJobs FindRepository ListDueDrills ListStandbys Measure \
-         ListVolumeSummaries GetUsage CheckSharing ForecastLoss",
+         ListVolumeSummaries GetUsage CheckSharing ForecastLoss GetPolicyRun",
     ),
     (&[Admin, Controller, Gateway, Mover], "Cluster", "Locate"),
-    (&[Admin, Controller, Gateway], "Cluster", "SetContent ReportFilesystem"),
+    (
+        &[Admin, Controller, Gateway],
+        "Cluster",
+        "SetContent ReportFilesystem CloneVolume RestoreVolume DeleteVolume",
+    ),
     (
         &[Admin, Controller],
         "Cluster",
-        "CreateVolume DeleteVolume RetainVolume CloneVolume FlattenVolume ResizeVolume ModifyVolume LimitVolume \
+        "CreateVolume RunPolicy RetainVolume ReportClaims FlattenVolume ResizeVolume ModifyVolume LimitVolume \
          RewrapVolume PublishVolume Fence SetReplicas CreateSnapshot DeleteSnapshot HoldSnapshot CreateSnapshotGroup \
-         DeleteSnapshots SetPolicy DeletePolicy CreateBackup DeleteBackup CancelBackupJob RecordDrill RestoreVolume \
+         DeleteSnapshots SetPolicy DeletePolicy CreateBackup DeleteBackup CancelBackupJob RecordDrill \
          PlanRestore RollBack RenameVolume",
     ),
     (
@@ -44,7 +48,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
          SalvageVolume VerifyVolume ForgetGateway LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
-         ClearDiskErrors PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager",
+         ClearDiskErrors PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager Dismiss",
     ),
     (&[StorageNode], "Agent", "RegisterNode NodeHeartbeat WatchReplicas ReportReplicas"),
     (&[Gateway], "Agent", "Attach Detach SetReservations AnnounceLogin GatewayHeartbeat WatchGateway"),
@@ -53,7 +57,7 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         "Cluster",
         "GetMachine AdmitRole FetchAuthorities DrainMachine RemoveMachine RemoveNode SetNodeMode TryPorts",
     ),
-    (&[Admin, StorageNode, Gateway, Mover], "Cluster", "ReportShutdown ClaimAlerts"),
+    (&[Admin, StorageNode, Gateway, Mover], "Cluster", "ReportShutdown ClaimAlerts ReportAlerts"),
     (&[Mover], "Agent", "MoverHeartbeat"),
     (&[StorageNode, Gateway, Mover], "Agent", "Answer"),
     (&[Manager], "Raft", "Exchange Install InstallPieces Greet"),

@@ -1,6 +1,7 @@
 //! The package and its units, on machines with real systemd.
 
 mod alerts;
+mod backups;
 mod by_hand;
 mod cable;
 mod check_config;

@@ -38,6 +38,7 @@ const ORDINARY: &[&str] = &[
     "policies::pruning_spares_the_volumes_that_have_left_the_policy_or_are_retained",
     "backups::s3::increments_upload_what_has_changed_and_a_collection_keeps_what_is_listed_or_pinned",
     "backups::drill::the_tutorial_backs_up_drills_and_restores",
+    "backups::read_back::a_flipped_bit_is_named_and_healed_and_what_stays_damaged_can_be_dismissed",
     "backups::standby::a_planned_move_loses_no_write",
     // Security.
     "identity::joining::a_person_logs_in_once_and_may_do_what_the_role_allows",

@@ -76,7 +76,13 @@ impl Group {
             Self::Browser => {
                 &["console::actions::", "console::screens::", "console::shared::it_serves_https"]
             }
-            Self::Attach => &["attach::", "guest::", "shutdown::", "backups::drill::the_manuals_check"],
+            Self::Attach => &[
+                "attach::",
+                "guest::",
+                "shutdown::",
+                "backups::drill::the_manuals_check",
+                "backups::read_back::a_machine",
+            ],
             Self::Migration => &["migration::"],
             Self::CsiNode => &["csi_node::"],
             Self::Proxmox => &["proxmox::"],

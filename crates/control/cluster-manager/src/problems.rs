@@ -13,6 +13,7 @@ mod losses;
 mod lost_blocks;
 mod managers;
 mod nodes;
+mod outside;
 pub(crate) mod safety;
 mod sources;
 mod triage;
@@ -23,6 +24,7 @@ mod volumes;
 pub(crate) use blame::Blame;
 pub(crate) use keys::lacks_key;
 pub use losses::advice;
+pub(crate) use outside::notes;
 pub(crate) use triage::Triage;
 
 use crate::live::Presence;
@@ -226,6 +228,9 @@ fn of_all_else(view: &View<'_>, scope: Scope) -> Vec<Finding> {
         ("limits", of_cluster(limits::find(view))),
         ("turns", of_cluster(turns::find(view))),
         ("standbys", notable(view.standby_problems())),
+        ("repositories", notable(view.repository_problems())),
+        ("damaged backups", notable(view.damage_problems())),
+        ("claims", of_cluster(outside::claims(view))),
         ("backups", of_cluster(backups::find(view))),
         ("refused processes", notable(refused.collect())),
     ];

@@ -83,9 +83,40 @@ pub enum Task {
     },
     /// It replaces a head that is lost or damaged, or verifies the backups that are marked as damaged.
     Repair,
+    /// It reads the next part of the series' objects (B15). Since format 9, like the rest.
+    ReadBack(v1::ReadBackTask),
+    /// It writes a head that notes damage.
+    Mark(Box<v1::BackupDamage>),
+    /// It finds this cluster's series in the repository.
+    Search,
+}
+
+/// The kinds of jobs that never wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Lane {
+    /// Those that may write a head. A series has one at a time (B1).
+    Heads,
+    /// Those about pins and notices.
+    Pins,
+    /// Those that only read.
+    Reading,
 }
 
 impl Task {
+    /// Its lane.
+    pub fn lane(&self) -> Lane {
+        match self {
+            Self::ReadBack(_) | Self::Search => Lane::Reading,
+            _ if self.is_about_pin() => Lane::Pins,
+            _ => Lane::Heads,
+        }
+    }
+
+    /// Whether only the managers and movers of format 9 know it.
+    pub fn is_about_read_back(&self) -> bool {
+        matches!(self, Self::ReadBack(_) | Self::Mark(_) | Self::Search)
+    }
+
     /// Whether it only writes or removes a pin or a notice. That leaves the heads alone, so it waits for no other job.
     pub fn is_about_pin(&self) -> bool {
         matches!(self, Self::Pin(_) | Self::Unpin(_) | Self::Announce(_))
@@ -108,6 +139,7 @@ impl Task {
     /// Whether the managers begin it by themselves, so often that only its troubles are news.
     pub fn is_routine(&self) -> bool {
         matches!(self, Self::Prune { .. } | Self::Expire { .. } | Self::Collect | Self::Check { .. })
+            || self.is_about_read_back()
     }
 }
 
@@ -199,6 +231,9 @@ impl Job {
             Task::Check { .. } => format!("the check of {}", all()),
             Task::DeleteSeries { .. } => format!("the deletion of {}", all()),
             Task::Repair => format!("the repair of {}", all()),
+            Task::ReadBack(_) => format!("the reading of {}", all()),
+            Task::Mark(_) => format!("the marking of damage in {}", all()),
+            Task::Search => format!("the search for this cluster's backups in repository {repository}"),
         }
     }
 }
@@ -216,6 +251,8 @@ pub struct Backups {
     pub(crate) records: BTreeMap<(VolumeId, RepositoryId), Record>,
     /// By their jobs.
     pub(crate) unclaimed: BTreeMap<u64, UnclaimedPin>,
+    /// The repositories whose series have all had records again since the last recovery.
+    pub(crate) searched: BTreeSet<RepositoryId>,
     /// The snapshots of the pending jobs, each with its job. Derived, and not stored.
     needs: BTreeSet<(SnapshotId, u64)>,
 }
@@ -282,6 +319,10 @@ impl Backups {
         if let Some(snapshot) = job.task.snapshot() {
             self.needs.remove(&(snapshot, id));
         }
+        // Nobody waits for these, and they would crowd out the others.
+        if job.task.lane() == Lane::Reading && stage == JobStage::Done {
+            return Some(job);
+        }
         if self.ended.len() >= ENDED_MAX {
             self.ended.pop_front();
         }
@@ -302,6 +343,7 @@ impl Backups {
         self.jump_above(self.last_number);
         self.jump_above(unix_ms.saturating_mul(1000));
         self.last_job += JUMP;
+        self.searched.clear();
         for job in self.pending.values_mut() {
             job.attempt = None;
             // B8: they may have demoted its volume again, so this backup must not reopen it.
@@ -352,6 +394,9 @@ impl Codec<Option<v1::BackupTask>> for Task {
                 Kind::DeleteSeries(v1::DeleteSeriesTask { other_cluster: other_cluster.to_message() })
             }
             Self::Repair => Kind::Repair(v1::RepairTask {}),
+            Self::ReadBack(task) => Kind::ReadBack(task),
+            Self::Mark(damage) => Kind::Mark(*damage),
+            Self::Search => Kind::Search(v1::SearchTask {}),
         };
         Some(v1::BackupTask { kind: Some(kind) })
     }
@@ -378,6 +423,9 @@ impl Codec<Option<v1::BackupTask>> for Task {
                 Self::DeleteSeries { other_cluster: Codec::from_message(task.other_cluster)? }
             }
             Kind::Repair(_) => Self::Repair,
+            Kind::ReadBack(task) => Self::ReadBack(task),
+            Kind::Mark(damage) => Self::Mark(Box::new(damage)),
+            Kind::Search(_) => Self::Search,
         })
     }
 }
@@ -397,13 +445,15 @@ impl Codec<Option<v1::StateBackups>> for Backups {
             accepted: accepted.collect(),
             records: self.records.values().map(Codec::to_message).collect(),
             unclaimed: self.unclaimed().map(Codec::to_message).collect(),
+            searched: self.searched.iter().map(Codec::to_message).collect(),
         })
     }
 
     fn from_message(message: Option<v1::StateBackups>) -> Result<Self, CodecError> {
-        let v1::StateBackups { last_job, last_number, jobs, accepted, records, unclaimed } =
+        let v1::StateBackups { last_job, last_number, jobs, accepted, records, unclaimed, searched } =
             message.unwrap_or_default();
-        let mut backups = Self { last_job, last_number, ..Self::default() };
+        let searched = searched.into_iter().map(RepositoryId::from_message).collect::<Result<_, _>>()?;
+        let mut backups = Self { last_job, last_number, searched, ..Self::default() };
         for job in jobs {
             match Job::from_message(job)? {
                 job if job.stage == JobStage::Pending => backups.insert(job),

@@ -107,6 +107,12 @@ features! {
     ElapsedTime = V9;
     /// A snapshot that is imported into Kubernetes can be cloned even after it was deleted.
     ImportedSnapshots = V9;
+    /// Backups are read back, and the records of their series say what is damaged.
+    ReadBack = V9;
+    /// A run of a policy can be asked for, so the record of a series says which snapshot the last one has backed up.
+    RequestedRuns = V9;
+    /// A volume in the bin can be cloned and backed up, and a deleted claim learns of the later ones with its name.
+    ClaimsInBin = V9;
 }
 
 impl State {

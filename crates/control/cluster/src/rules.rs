@@ -36,6 +36,10 @@ pub const DRILL_TROUBLE_BYTES_MAX: usize = 1024;
 /// The label of the volumes that `quoin mount` makes of snapshots, and drills of backups. They are not filled, and are
 /// deleted after some time without clients.
 pub const TEMPORARY_LABEL: &str = "quoin.io/temporary";
+/// How the names of the temporary volumes begin through which snapshots and backups are mounted.
+pub const MOUNT_PREFIX: &str = "mounted-snapshot/";
+/// The label with the gateway whose identity has made such a volume, and may delete it.
+pub const MOUNTED_BY_LABEL: &str = "quoin.io/mounted-by";
 /// The label of the volumes of `quoin drill`.
 pub const DRILL_LABEL: &str = "quoin.io/drill";
 /// The label of a volume that Kubernetes has deleted. Its value is the volume's handle, so it means nothing on a restored one.

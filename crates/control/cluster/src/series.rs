@@ -1,12 +1,13 @@
 //! What the managers remember about each series of backups: enough to schedule its jobs and to raise alerts.
 //!
-//! A rebuild forgets this. Every policy then runs at once, and a series is looked after again from its next job on. All
+//! A rebuild forgets this. Every policy then runs at once, and the movers search for the other series. All
 //! times are in milliseconds since 1970, and 0 means never.
 
 use crate::backups::{Backups, RepositoryId, Series};
 use crate::codec::codec;
 use crate::planner::expiry::Deletion;
 use crate::policy::Policy;
+use crate::read_back::{Damage, Dismissal, ReadBack};
 use crate::{State, Volume};
 use quoin_api::v1;
 use quoin_types::{SnapshotId, VolumeId};
@@ -36,9 +37,11 @@ pub struct Runs {
     pub job: u64,
     /// When the snapshot of its last complete backup was taken.
     pub backed_up_unix_ms: u64,
+    /// That snapshot. Since format 9.
+    pub snapshot: Option<SnapshotId>,
 }
 
-codec!(Runs <=> v1::StateRuns { repository, awaits_snapshot, job, backed_up_unix_ms });
+codec!(Runs <=> v1::StateRuns { repository, awaits_snapshot, job, backed_up_unix_ms, snapshot });
 
 /// What is known about a series.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -79,12 +82,18 @@ pub struct Record {
     pub drill_trouble: String,
     /// Set if this cluster has deleted the volume while a policy backed it up.
     pub deletion: Option<Deletion>,
+    /// How far its backups have been read back. Since format 9, like the rest.
+    pub read_back: ReadBack,
+    /// Which of them are damaged.
+    pub damage: Damage,
+    /// What the status no longer shows.
+    pub dismissed: Dismissal,
 }
 
 codec!(Record <=> v1::StateSeries {
     volume_id, volume, repository_id, repository, created_unix_ms, backed_up_unix_ms, runs, needs_backup, has_garbage,
     collected_unix_ms, collection_trouble, check_ended_unix_ms, checked_unix_ms, sampled_unix_ms, check_trouble,
-    drilled_unix_ms, drill_trouble, deletion
+    drilled_unix_ms, drill_trouble, deletion, read_back, damage, dismissed
 });
 
 impl Record {

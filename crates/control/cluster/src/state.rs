@@ -76,6 +76,9 @@ pub struct State {
     pub(crate) overcommit_percent: Option<u32>,
     pub(crate) has_snapshot_reserve: bool,
     pub(crate) policies: BTreeMap<String, Policy>,
+    /// By policy, the last run that somebody has asked for.
+    pub(crate) requested_runs: BTreeMap<String, quoin_api::v1::PolicyRun>,
+    pub(crate) are_alerts_dismissed: bool,
     pub(crate) backups: Backups,
     pub(crate) security: Security,
     pub(crate) index: Index,

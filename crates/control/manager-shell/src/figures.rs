@@ -196,17 +196,29 @@ fn encode_repositories(
     encoder: &mut DescriptorEncoder<'_>,
 ) -> fmt::Result {
     type Figure = fn(&RepositoryFigures) -> u64;
-    let figures: [(&str, &str, Figure); 7] = [
+    let figures: [(&str, &str, Figure); 11] = [
         ("backup_jobs", "Jobs that run or wait", |one| one.jobs),
         ("backup_jobs_failing", "Pending jobs whose last attempt has failed", |one| one.failing_jobs),
-        ("backup_checks_failed", "Volumes whose last check has failed or found damage", |one| {
-            one.failed_checks
-        }),
+        (
+            "backup_checks_failed",
+            "Volumes whose backups are damaged, or cannot be checked or read back",
+            |one| one.failed_checks,
+        ),
         ("backup_checks_late", "Volumes whose check is overdue", |one| one.late_checks),
         ("backup_drills_failed", "Volumes whose last drill has failed", |one| one.failed_drills),
         ("backup_drills_late", "Volumes whose drill is overdue", |one| one.late_drills),
         ("backup_collections_blocked", "Series whose last collection has failed", |one| {
             one.blocked_collections
+        }),
+        ("backup_repository_unwritable", "1 if a policy names it, but no mover can write to it", |one| {
+            one.is_unwritable.into()
+        }),
+        ("backup_repository_bytes", "What the backups of this cluster need there", |one| one.bytes),
+        ("backup_read_back_period_seconds", "Within which time all that is read back; 0: never", |one| {
+            one.read_back_period_seconds
+        }),
+        ("backup_read_back_late", "1 if the reading is behind that period", |one| {
+            one.is_read_back_late.into()
         }),
     ];
     for (name, help, figure) in figures {

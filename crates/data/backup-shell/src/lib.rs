@@ -15,7 +15,7 @@ pub use job::Job;
 pub use key_files::add_key_file;
 pub use nbd::serve;
 pub use secrets::random;
-pub use settings::{Access, Location, S3, Settings};
+pub use settings::{Access, Location, ReadBack, S3, Settings};
 pub use store::{Limit, Limits, Store};
 
 use quoin_backup::{Action, Key, Repository, Trouble};

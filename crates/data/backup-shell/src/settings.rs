@@ -4,9 +4,12 @@
 
 use crate::Error;
 use crate::secrets::read_text;
+use quoin_types::units::duration::Period;
+use quoin_types::units::rate::Rate;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use url::{Host, Url};
 
 const NAME_BYTES_MAX: usize = 63;
@@ -14,6 +17,20 @@ const HOST_BYTES_MAX: usize = 253;
 /// S3 allows 1,024 bytes in a name, and ours take up to 150.
 const PREFIX_BYTES_MAX: usize = 800;
 const KMS_KEY_ID_BYTES_MAX: usize = 2048;
+const READ_BACK_EVERY: Duration = Duration::from_secs(30 * 86_400);
+/// 100 Mbit/s, which is 29 TiB in that time.
+const READ_BACK_RATE: u64 = 12_500_000;
+/// At this rate, a pack takes two minutes.
+const READ_BACK_RATE_MIN: u64 = 125_000;
+/// The partitions of AWS that have a domain of their own, by how the names of their regions begin.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
 const HINT: &str = "docs/reference/repositories.md lists a repository's settings";
 
 /// The settings of a repository. They name the files with its secrets, and contain none.
@@ -25,6 +42,17 @@ pub struct Settings {
     pub location: Location,
     /// The file with its key.
     pub key_file: PathBuf,
+    /// How its backups are read back.
+    pub read_back: ReadBack,
+}
+
+/// How movers read the backups in a repository back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReadBack {
+    /// Within which time every object is read. `None`: only after damage.
+    pub every: Option<Duration>,
+    /// How fast at most. This wins over the time.
+    pub bytes_per_second: u64,
 }
 
 /// Where a repository is.
@@ -88,6 +116,8 @@ struct File {
 struct Written {
     url: String,
     key_file: PathBuf,
+    read_back_every: Option<String>,
+    read_back_rate: Option<String>,
     region: Option<String>,
     endpoint: Option<String>,
     credentials_file: Option<PathBuf>,
@@ -119,10 +149,17 @@ impl Settings {
     /// # Errors
     /// The file cannot be read, or a setting is wrong.
     pub fn load(path: &Path) -> Result<BTreeMap<String, Self>, Error> {
-        let text = read_text(path, HINT)?;
+        Self::parse(&read_text(path, HINT)?, path)
+    }
+
+    /// The same for a text that is, or will be, in the file at this path.
+    ///
+    /// # Errors
+    /// A setting is wrong.
+    pub fn parse(text: &str, path: &Path) -> Result<BTreeMap<String, Self>, Error> {
         let refusal = |why: &str| Error::settings(format!("{}: {why}", path.display()), HINT);
-        let file: File = toml::from_str(&text).map_err(|error| {
-            let place = quoin_input::place(&text, error.span().map_or(0, |span| span.start));
+        let file: File = toml::from_str(text).map_err(|error| {
+            let place = quoin_input::place(text, error.span().map_or(0, |span| span.start));
             // Serde puts a string that it refuses in double quotes.
             let why = error.message().split('"').next().unwrap_or_default().trim_end();
             refusal(&format!("{place}: {}", why.escape_debug()))
@@ -145,12 +182,29 @@ impl Written {
             _ if self.url.contains(char::is_control) => return Err("`url` has a control character"),
             Some(("s3", rest)) => Location::S3(self.s3(rest, dir)?),
             Some(("file", _)) if self.has_s3_settings() => {
-                return Err("a directory has only `url` and `key_file`");
+                return Err("a directory has only `url`, `key_file` and the settings for reading back");
             }
             Some(("file", path)) if path.starts_with('/') => Location::Directory(path.into()),
             _ => return Err("`url` must be s3://BUCKET/PREFIX or file:///DIRECTORY"),
         };
-        Ok(Settings { url: self.url, location, key_file: dir.join(self.key_file) })
+        let read_back = self.read_back()?;
+        Ok(Settings { url: self.url, location, key_file: dir.join(self.key_file), read_back })
+    }
+
+    fn read_back(&self) -> Result<ReadBack, &'static str> {
+        let every = match self.read_back_every.as_deref() {
+            None => Some(READ_BACK_EVERY),
+            Some("never") => None,
+            Some(text) => {
+                let every = text.parse().ok().filter(|Period(every)| every.as_secs() > 0);
+                Some(every.ok_or("`read_back_every` must be a time such as 90d, or never")?.0)
+            }
+        };
+        let rate =
+            self.read_back_rate.as_deref().map_or(Some(Rate(READ_BACK_RATE)), |text| text.parse().ok());
+        let rate = rate.filter(|rate| rate.0 >= READ_BACK_RATE_MIN);
+        let Rate(bytes_per_second) = rate.ok_or("`read_back_rate` must be a rate of at least 1Mbit/s")?;
+        Ok(ReadBack { every, bytes_per_second })
     }
 
     fn has_s3_settings(&self) -> bool {
@@ -207,7 +261,7 @@ impl Written {
             (None, None) => return Err("set `region` for Amazon S3, or `endpoint` for another server"),
         };
         let virtual_hosted = self.virtual_hosted.unwrap_or(false);
-        let server = self.endpoint.clone().unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        let server = self.endpoint.clone().unwrap_or_else(|| amazon_endpoint("s3", &region));
         let server =
             origin(&server).ok_or("`endpoint` must be https://HOST or http://HOST, with an optional port")?;
         let endpoint = match virtual_hosted {
@@ -237,6 +291,12 @@ impl Written {
             upload_checksums: self.upload_checksums.unwrap_or(false),
         })
     }
+}
+
+/// Where a service of AWS is reached in a region.
+pub(crate) fn amazon_endpoint(service: &str, region: &str) -> String {
+    let partition = PARTITIONS.into_iter().find(|(start, _)| region.starts_with(start));
+    format!("https://{service}.{region}.{}", partition.map_or("amazonaws.com", |(_, domain)| domain))
 }
 
 fn is_word(text: &str) -> bool {

@@ -19,6 +19,7 @@
 //! | say that a standby has taken over | [`announce`], [`notices`] |
 //! | read a backup anywhere, or compare two | [`Image`] |
 //! | read or verify all of a backup | [`Scan`], [`check`] |
+//! | read all that a series needs, and note what is damaged | [`read_back`], [`spot_check`], [`mark`] |
 //! | find the backups that need a lost object | [`check_objects`] |
 //! | see before a restore that its objects exist | [`lacking()`] |
 //!
@@ -50,6 +51,7 @@ mod notice;
 mod objects;
 mod pieces;
 mod pin;
+mod read_back;
 mod repository;
 mod scan;
 mod source;
@@ -71,6 +73,7 @@ pub use memory::MemoryBucket;
 pub use notice::{Notice, NoticeId, announce, notices, read_notice};
 pub use objects::check_objects;
 pub use pin::{Pin, pin, pins, read_pin, unpin};
+pub use read_back::{Damage, Part, mark, read_back, spot_check};
 pub use repository::{KeyState, Listing, Repository, SERIES_AT_ONCE};
 pub use scan::{Content, Sample, Scan, Scanned};
 pub use source::{Changes, Source, SourceCall};

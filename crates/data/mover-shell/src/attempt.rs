@@ -61,7 +61,7 @@ pub(crate) fn begin(
         });
         if let Some(result) = runtime.block_on(stop.run_until_cancelled(run)) {
             // The mover may be stopping.
-            let _ = events.send(Event::Ended(number, result));
+            let _ = events.send(Event::Ended(number, Box::new(result)));
         }
         drop(alive);
     });

@@ -6,6 +6,7 @@ use crate::metrics::Metrics;
 use crate::pool::Pool;
 use crate::restores::{self, Process, Restores, Session};
 use quoin_api::v1;
+use quoin_backup_shell::Settings;
 use quoin_mover::{Lookout, Mover, Output, Profile, Repositories, StallLimits, failed};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::InstanceId;
@@ -25,8 +26,9 @@ const FAREWELL_MAX: Duration = Duration::from_secs(1);
 pub(crate) enum Event {
     /// A repository has this id, or cannot be opened.
     Opened(String, Result<[u8; 16], String>),
-    Ended(u64, v1::AttemptResult),
-    Seen(v1::Sighting),
+    Ended(u64, Box<v1::AttemptResult>),
+    Seen(Box<v1::Sighting>),
+    Tried(String, v1::WriteTrial),
     /// A command has listed backups.
     Listed,
 }
@@ -65,7 +67,13 @@ impl Driver {
             wrap_up_after: config.wrap_up_after,
         };
         config.repositories.keys().for_each(|name| metrics.set_open(name, false));
-        let (mover, running) = (Mover::new(profile, config.repositories.keys().cloned()), BTreeMap::new());
+        let (mut mover, running) =
+            (Mover::new(profile, config.repositories.keys().cloned()), BTreeMap::new());
+        for (name, Settings { read_back, .. }) in &config.repositories {
+            let every_ms = read_back.every.map_or(0, |every| every.as_millis() as u64);
+            let bytes_per_second = read_back.bytes_per_second.min(config.download_rate.unwrap_or(u64::MAX));
+            mover.offer_read_back(name, v1::ReadBackTerms { every_ms, bytes_per_second });
+        }
         Self {
             mover,
             lookout: Lookout::new(config.poll_every),
@@ -133,9 +141,12 @@ impl Driver {
 
     async fn report(&mut self, restores: &Restores) {
         self.running.values().for_each(Running::pace);
+        for (name, id) in self.mover.due_write_trials(quoin_os::clock::now()) {
+            self.try_writing(name, id);
+        }
         let pulse = |number| self.running.get(&number).map_or(0, |one| one.progress.pulse());
         for (attempt, result) in self.mover.find_stalled(self.stall_limits, pulse, quoin_os::clock::now()) {
-            self.take(Event::Ended(attempt, result));
+            self.take(Event::Ended(attempt, Box::new(result)));
         }
         let mut request =
             self.mover.heartbeat(|number| self.running.get(&number).map_or(0, |one| one.progress.offset()));
@@ -176,7 +187,16 @@ impl Driver {
         tokio::spawn(async move {
             let sighting = repositories.look(order).await;
             // The mover may be stopping.
-            let _ = events.send(Event::Seen(sighting));
+            let _ = events.send(Event::Seen(Box::new(sighting)));
+        });
+    }
+
+    fn try_writing(&self, name: String, id: [u8; 16]) {
+        let (repositories, events) = (self.repositories.clone(), self.events.clone());
+        tokio::spawn(async move {
+            let result = repositories.try_writing(&id, quoin_backup_shell::random()).await;
+            // The mover may be stopping.
+            let _ = events.send(Event::Tried(name, result));
         });
     }
 
@@ -185,7 +205,7 @@ impl Driver {
             Output::Begin(order) => {
                 let attempt = order.number;
                 tracing::info!(attempt, volume = order.volume.as_str(), "a job begins");
-                let begun = match self.repositories.find(&order.repository_id) {
+                let begun = match self.repositories.find_for(&order) {
                     Some(open) => attempt::begin(
                         *order,
                         open,
@@ -198,7 +218,9 @@ impl Driver {
                 };
                 match begun {
                     Ok(running) => drop(self.running.insert(attempt, running)),
-                    Err(why) => self.take(Event::Ended(attempt, failed(&why, "see the mover's log"))),
+                    Err(why) => {
+                        self.take(Event::Ended(attempt, Box::new(failed(&why, "see the mover's log"))));
+                    }
                 }
             }
             Output::WrapUp(attempt) => {
@@ -219,7 +241,8 @@ impl Driver {
                 self.mover.expect_orders();
                 self.lookout.on_listed();
             }
-            Event::Seen(sighting) => self.lookout.on_seen(sighting, quoin_os::clock::now()),
+            Event::Seen(sighting) => self.lookout.on_seen(*sighting, quoin_os::clock::now()),
+            Event::Tried(name, result) => self.mover.on_write_trial(&name, result),
             Event::Opened(name, opened) => {
                 let repository = name.as_str();
                 self.metrics.set_open(repository, opened.is_ok());
@@ -243,7 +266,7 @@ impl Driver {
                         tracing::info!(attempt, uploaded_bytes = result.uploaded_bytes, "a job has ended");
                     }
                 }
-                self.mover.on_ended(attempt, result);
+                self.mover.on_ended(attempt, *result);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::driver::{Event, Events};
 use crate::{Config, PATIENCE};
-use futures_util::future::{join_all, try_join};
+use futures_util::future::{join_all, try_join3};
 use quoin_backup::Repository;
 use quoin_backup_shell::{Error, Limit, Limits, Settings};
 use quoin_mover::{Access, NotOpened, Opened, Repositories, Tended, upload_wait_max};
@@ -12,18 +12,22 @@ use std::time::Duration;
 struct Configured<'a> {
     settings: &'a Settings,
     limits: Limits,
+    read_back: Limit,
     /// The position of the first repository in the settings that has the same location.
     location: usize,
 }
 
 impl Access for Configured<'_> {
     async fn open(&self) -> Result<Opened, NotOpened> {
-        let once = || self.settings.open_limited(PATIENCE, self.limits.clone());
-        let (for_jobs, for_restores) = try_join(once(), once()).await.map_err(|error| NotOpened {
-            why: error.to_string(),
-            is_damage: matches!(&error, Error::Repository(error) if error.is_damage()),
-        })?;
-        Ok(Opened { for_jobs, for_restores, location: self.location })
+        let once = |limits: Limits| self.settings.open_limited(PATIENCE, limits);
+        let usual = || once(self.limits.clone());
+        let slow = Limits { downloads: Some(self.read_back.clone()), uploads: None };
+        let (for_jobs, for_restores, for_read_back) =
+            try_join3(usual(), usual(), once(slow)).await.map_err(|error| NotOpened {
+                why: error.to_string(),
+                is_damage: matches!(&error, Error::Repository(error) if error.is_damage()),
+            })?;
+        Ok(Opened { for_jobs, for_restores, for_read_back, location: self.location })
     }
 
     async fn still_opens(&self, repository: &Repository) -> bool {
@@ -39,7 +43,14 @@ pub(crate) async fn keep_open(repositories: &Repositories, config: &Config, even
     let all = &config.repositories;
     let each = all.iter().map(|(name, settings)| {
         let location = all.values().take_while(|other| other.location != settings.location).count();
-        keep_one_open(repositories, name, Configured { settings, limits: limits.clone(), location }, events)
+        let read_back =
+            Limit::new(settings.read_back.bytes_per_second, Duration::ZERO).within(limits.downloads.clone());
+        keep_one_open(
+            repositories,
+            name,
+            Configured { settings, limits: limits.clone(), read_back, location },
+            events,
+        )
     });
     join_all(each).await;
     std::future::pending().await

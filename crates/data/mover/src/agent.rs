@@ -2,6 +2,7 @@
 
 use crate::stall::{StallLimits, Watch};
 use crate::work::{KINDS, failed};
+use crate::write_trials::Trials;
 use quoin_api::v1;
 use quoin_types::units::duration::human;
 use quoin_types::{InstanceId, Moment};
@@ -48,12 +49,20 @@ enum Attempt {
     Ended(Box<v1::AttemptResult>),
 }
 
+/// What a mover tells about one of its repositories.
+#[derive(Debug)]
+struct Known {
+    /// Its id, or why it is not open. That is empty at first.
+    opened: Result<[u8; 16], String>,
+    read_back: Option<v1::ReadBackTerms>,
+    trials: Trials,
+}
+
 /// A mover's side of its heartbeats.
 #[derive(Debug)]
 pub struct Mover {
     profile: Profile,
-    /// The id of each, or why it is not open. That is empty at first.
-    repositories: BTreeMap<String, Result<[u8; 16], String>>,
+    repositories: BTreeMap<String, Known>,
     attempts: BTreeMap<u64, Attempt>,
     last_begun: u64,
     quick_heartbeats: u32,
@@ -62,19 +71,50 @@ pub struct Mover {
 impl Mover {
     /// A mover whose repositories have these names, and are not open yet.
     pub fn new(profile: Profile, repositories: impl IntoIterator<Item = String>) -> Self {
-        let repositories = repositories.into_iter().map(|name| (name, Err(String::new()))).collect();
+        let unopened = || Known { opened: Err(String::new()), read_back: None, trials: Trials::default() };
+        let repositories = repositories.into_iter().map(|name| (name, unopened())).collect();
         Self { profile, repositories, attempts: BTreeMap::new(), last_begun: 0, quick_heartbeats: 0 }
+    }
+
+    /// Offers to read a repository back on these terms.
+    pub fn offer_read_back(&mut self, name: &str, terms: v1::ReadBackTerms) {
+        if let Some(known) = self.repositories.get_mut(name) {
+            known.read_back = Some(terms);
+        }
     }
 
     /// A repository was opened and has this id, or could not be opened. Returns whether that is news.
     pub fn on_opened(&mut self, name: &str, opened: Result<[u8; 16], String>) -> bool {
-        let is_news = self.repositories.get(name) != Some(&opened);
-        self.repositories.insert(name.to_owned(), opened);
-        is_news
+        let Some(known) = self.repositories.get_mut(name).filter(|known| known.opened != opened) else {
+            return false;
+        };
+        known.opened = opened;
+        known.trials.doubt();
+        true
+    }
+
+    /// The names and ids of the repositories in which to [try writing](crate::Repositories::try_writing) now. Pass each result to
+    /// [`Mover::on_write_trial`].
+    pub fn due_write_trials(&mut self, now: Moment) -> Vec<(String, [u8; 16])> {
+        let due = self.repositories.iter_mut().filter_map(|(name, known)| {
+            let id = *known.opened.as_ref().ok()?;
+            known.trials.begin(now).then(|| (name.clone(), id))
+        });
+        due.collect()
+    }
+
+    /// A test object was written and read, or could not be.
+    pub fn on_write_trial(&mut self, name: &str, result: v1::WriteTrial) {
+        if let Some(known) = self.repositories.get_mut(name) {
+            known.trials.end(result);
+        }
     }
 
     /// An attempt has ended. Send a heartbeat soon, because somebody may be waiting for that.
     pub fn on_ended(&mut self, number: u64, result: v1::AttemptResult) {
+        if result.end() == v1::AttemptEnd::Failed {
+            self.repositories.values_mut().for_each(|known| known.trials.doubt());
+        }
         if let Some(attempt) = self.attempts.get_mut(&number) {
             *attempt = Attempt::Ended(Box::new(result));
         }
@@ -115,10 +155,12 @@ impl Mover {
 
     /// The next heartbeat. `done_bytes` tells how far an attempt is. Add [`Server::troubles`](crate::Server::troubles).
     pub fn heartbeat(&self, done_bytes: impl Fn(u64) -> u64) -> v1::MoverHeartbeatRequest {
-        let repositories = self.repositories.iter().map(|(name, opened)| v1::MoverRepository {
+        let repositories = self.repositories.iter().map(|(name, known)| v1::MoverRepository {
             name: name.clone(),
-            id: opened.as_ref().map(|id| id.to_vec()).unwrap_or_default(),
-            trouble: opened.clone().err().unwrap_or_default(),
+            id: known.opened.as_ref().map(|id| id.to_vec()).unwrap_or_default(),
+            trouble: known.opened.clone().err().unwrap_or_default(),
+            read_back: known.read_back,
+            write_trial: known.trials.last.clone(),
         });
         let attempts = self.attempts.iter().map(|(number, attempt)| v1::AttemptReport {
             number: *number,

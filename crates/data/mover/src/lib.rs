@@ -12,6 +12,7 @@ mod feed;
 mod listing;
 mod lookout;
 mod pins;
+mod read_back;
 mod repositories;
 mod serving;
 mod stall;
@@ -19,6 +20,7 @@ mod standbys;
 mod survey;
 mod upkeep;
 mod work;
+mod write_trials;
 
 pub use agent::{Mover, Output, Profile};
 pub use feed::{Feed, subject};

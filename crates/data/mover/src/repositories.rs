@@ -20,13 +20,15 @@ pub trait Access {
     fn still_opens(&self, repository: &Repository) -> impl Future<Output = bool>;
 }
 
-/// A repository, opened twice.
+/// A repository, opened once for each of its uses.
 #[derive(Clone, Debug)]
 pub struct Opened {
     /// For jobs and listings.
     pub for_jobs: Repository,
     /// This has its own turns, so that no client's read waits behind the uploads of jobs.
     pub for_restores: Repository,
+    /// This keeps to the rate at which backups are read back.
+    pub for_read_back: Repository,
     /// A number that two names share only if they stand for the same location.
     pub location: usize,
 }
@@ -71,6 +73,14 @@ impl Repositories {
     /// The same, for those who must not wait behind jobs.
     pub fn find_for_restores(&self, id: &[u8]) -> Option<Repository> {
         self.usable(id).map(|open| open.for_restores)
+    }
+
+    /// The same, for an attempt with this order.
+    pub fn find_for(&self, order: &v1::BackupOrder) -> Option<Repository> {
+        let kind = order.task.as_ref().and_then(|task| task.kind.as_ref());
+        let reads_back = matches!(kind, Some(v1::backup_task::Kind::ReadBack(_)));
+        self.usable(&order.repository_id)
+            .map(|open| if reads_back { open.for_read_back } else { open.for_jobs })
     }
 
     /// Whether the repository with this name may be used.

@@ -1,7 +1,7 @@
 //! The jobs that look after a series: pruning, expiry, collection, checks, its deletion, and its repair.
 
 use quoin_api::v1::{self, AttemptEnd};
-use quoin_backup::{Accepted, Backup, Collected, Error, Findings, JobId, Order, Repository, Sample};
+use quoin_backup::{Accepted, Backup, Collected, Damage, Error, Findings, JobId, Order, Repository, Sample};
 use quoin_retention::{DELETED_PER_TAKEN, Keep};
 
 /// One of those jobs.
@@ -13,6 +13,7 @@ pub(crate) enum Upkeep {
     Check { per_million: u32 },
     DeleteSeries { is_own: bool },
     Repair,
+    Mark(Damage),
 }
 
 impl Upkeep {
@@ -62,6 +63,7 @@ impl Upkeep {
                 quoin_backup::collect(repository, order.series, Accepted(order.job)).await.map(result_of)
             }
             Self::Repair => quoin_backup::repair(repository, order).await.map(|_| written),
+            Self::Mark(damage) => quoin_backup::mark(repository, order, &damage).await.map(|()| written),
         }
     }
 }
@@ -82,7 +84,7 @@ pub fn expired<'a>(backups: &'a [Backup], policy: &str, keep: Keep) -> Vec<&'a B
 }
 
 /// Without a head, so that nothing is accepted.
-fn done() -> v1::AttemptResult {
+pub(crate) fn done() -> v1::AttemptResult {
     v1::AttemptResult { end: AttemptEnd::Done.into(), ..v1::AttemptResult::default() }
 }
 

@@ -1,15 +1,17 @@
 //! One attempt: what its order means, and what the managers are told about its end.
 
-use crate::upkeep::Upkeep;
-use crate::{pins, standbys};
+use crate::upkeep::{Upkeep, done};
+use crate::{pins, read_back, standbys};
+use futures_util::future::{Either, select};
 use quoin_api::v1::{self, AttemptEnd, backup_task::Kind};
 use quoin_backup::{
-    Accepted, Description, Error, Group, JobId, Order, Outcome, Progress, Repository, Series, Volume,
+    Accepted, Damage, Description, Error, Group, JobId, Order, Outcome, Progress, Repository, Series, Volume,
 };
 use quoin_types::{ClusterId, SnapshotId, VolumeId, hex};
+use std::pin::pin;
 
 /// The tasks that this version can do.
-pub(crate) const KINDS: [v1::BackupTaskKind; 13] = [
+pub(crate) const KINDS: [v1::BackupTaskKind; 16] = [
     v1::BackupTaskKind::BackUp,
     v1::BackupTaskKind::Delete,
     v1::BackupTaskKind::Prune,
@@ -23,6 +25,9 @@ pub(crate) const KINDS: [v1::BackupTaskKind; 13] = [
     v1::BackupTaskKind::Unpin,
     v1::BackupTaskKind::Announce,
     v1::BackupTaskKind::Withdrawal,
+    v1::BackupTaskKind::ReadBack,
+    v1::BackupTaskKind::Mark,
+    v1::BackupTaskKind::Search,
 ];
 
 const HEAD_HINT: &str = "check that `url` has not changed; then restore that object from the bucket's versions, or run \
@@ -43,6 +48,8 @@ enum Task {
     BackUp(Box<BackUp>, Option<v1::Withdrawal>),
     Delete(String),
     Upkeep(Upkeep),
+    ReadBack(v1::ReadBackTask),
+    Search,
 }
 
 /// A snapshot of the order's volume, to be backed up.
@@ -93,6 +100,9 @@ impl Work {
                 Task::Upkeep(Upkeep::DeleteSeries { is_own })
             }
             Kind::Repair(_) => Task::Upkeep(Upkeep::Repair),
+            Kind::ReadBack(task) => Task::ReadBack(task),
+            Kind::Mark(damage) => Task::Upkeep(Upkeep::Mark(read_back::damage_in(damage)?)),
+            Kind::Search(_) => Task::Search,
         };
         Some(Self { order: Order { series, job: JobId { number: message.number, random }, accepted }, task })
     }
@@ -104,8 +114,27 @@ impl Work {
         progress: &Progress,
         back_up: impl AsyncFnOnce(Order, BackUp) -> Result<Outcome, Error>,
     ) -> v1::AttemptResult {
+        let (order, mut damage) = (self.order, None);
+        let attempt = self.attempt(repository, progress, async |order, what| {
+            with_spot_check(repository, order, back_up(order, what), &mut damage).await
+        });
+        let mut result = attempt.await;
+        if !result.head.is_empty() && (result.end() == AttemptEnd::Done || damage.is_some()) {
+            result.findings = Some(read_back::after_head(repository, order, damage).await);
+        }
+        result
+    }
+
+    async fn attempt(
+        self,
+        repository: &Repository,
+        progress: &Progress,
+        back_up: impl AsyncFnOnce(Order, BackUp) -> Result<Outcome, Error>,
+    ) -> v1::AttemptResult {
         let Self { order, task } = self;
         let ended = match task {
+            Task::ReadBack(task) => return found(read_back::read_back(repository, order, &task).await),
+            Task::Search => return found(read_back::search(repository, order).await),
             Task::Pin(task) => {
                 return without_head(pins::pin(repository, *task, order.job.random).await.map(Some));
             }
@@ -152,6 +181,29 @@ impl Work {
     }
 }
 
+/// B15: the backup does not wait for the check, which is given up if it takes longer.
+async fn with_spot_check<T>(
+    repository: &Repository,
+    order: Order,
+    backup: impl Future<Output = T>,
+    damage: &mut Option<Damage>,
+) -> T {
+    match select(pin!(backup), pin!(quoin_backup::spot_check(repository, order))).await {
+        Either::Left((ended, _)) => ended,
+        Either::Right((found, backup)) => {
+            *damage = found;
+            backup.await
+        }
+    }
+}
+
+fn found(findings: Result<v1::SeriesFindings, Error>) -> v1::AttemptResult {
+    findings.map_or_else(
+        |error| result_of(&error),
+        |findings| v1::AttemptResult { findings: Some(findings), ..done() },
+    )
+}
+
 /// The result of an attempt that may be repeated.
 pub fn failed(trouble: &str, hint: &str) -> v1::AttemptResult {
     let (end, trouble, hint) = (AttemptEnd::Failed.into(), trouble.to_owned(), hint.to_owned());
@@ -160,9 +212,7 @@ pub fn failed(trouble: &str, hint: &str) -> v1::AttemptResult {
 
 fn without_head(pinned: Result<Option<v1::PinnedBackup>, Error>) -> v1::AttemptResult {
     match pinned {
-        Ok(pinned) => {
-            v1::AttemptResult { end: AttemptEnd::Done.into(), pinned, ..v1::AttemptResult::default() }
-        }
+        Ok(pinned) => v1::AttemptResult { pinned, ..done() },
         Err(error) => result_of(&error),
     }
 }

@@ -26,6 +26,11 @@ impl Ledger {
         problem.is_in(&self.told) || problem.is_in(&self.unsent)
     }
 
+    /// Whether an alert is still waiting to be delivered.
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
     /// Records an attempt to deliver an alert.
     pub fn record(&mut self, alert: &Alert, was_delivered: bool) {
         self.version = self.version.saturating_add(1);

@@ -16,6 +16,7 @@ mod metrics;
 mod missing_nbd;
 mod policies;
 mod quantity;
+mod rollouts;
 mod storage;
 mod token_reviews;
 mod waiting_claims;
@@ -156,6 +157,7 @@ pub fn operate<'a>(
             local_volumes::run(&operator),
             missing_nbd::run(&operator),
             policies::run(&operator),
+            rollouts::run(&operator),
             waiting_claims::run(&operator)
         );
     })

@@ -16,6 +16,7 @@ pub(crate) const BOUND_CLAIMS: &str = "bound_claims";
 pub(crate) const NODE_LABELS: &str = "node_labels";
 pub(crate) const POLICIES: &str = "policies";
 pub(crate) const LEFTOVERS: &str = "leftovers";
+pub(crate) const ROLLOUTS: &str = "rollouts";
 
 #[derive(Default)]
 pub(crate) struct Metrics {
@@ -25,6 +26,7 @@ pub(crate) struct Metrics {
     pub(crate) local_volumes: Counter,
     pub(crate) claims_grown: Counter,
     pub(crate) leftovers: Gauge,
+    pub(crate) claims_without_volumes: Gauge,
     errors: Family<Label, Counter>,
 }
 
@@ -50,11 +52,18 @@ impl Metrics {
             metrics.leftovers.clone(),
         );
         registry.register(
+            "quoin_claims_without_volumes",
+            "Bound claims whose volumes do not exist",
+            metrics.claims_without_volumes.clone(),
+        );
+        registry.register(
             "quoin_operator_errors",
             "Steps that failed and are retried",
             metrics.errors.clone(),
         );
-        for task in [FAILOVER, LOCAL_VOLUMES, CLAIMS, BOUND_CLAIMS, NODE_LABELS, POLICIES, LEFTOVERS] {
+        for task in
+            [FAILOVER, LOCAL_VOLUMES, CLAIMS, BOUND_CLAIMS, NODE_LABELS, POLICIES, LEFTOVERS, ROLLOUTS]
+        {
             metrics.errors.get_or_create(&[("task", task)]).inc_by(0);
         }
         metrics

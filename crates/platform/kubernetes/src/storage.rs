@@ -54,6 +54,9 @@ pub trait Storage {
     /// The health of all volumes that have a claim.
     async fn health(&self) -> Result<Vec<VolumeHealth>>;
 
+    /// Tells the status which claims are bound to volumes that do not exist, as `NAMESPACE/NAME`.
+    async fn report_missing(&self, claims: &[String]) -> Result<()>;
+
     /// The volumes that have snapshots, including those that are deleted and only kept for them.
     async fn volumes_with_snapshots(&self) -> Result<Vec<v1::Volume>>;
 
@@ -138,6 +141,18 @@ impl Storage for Managers {
     async fn health(&self) -> Result<Vec<VolumeHealth>> {
         let query = v1::ListVolumesRequest { labels: vec![CLAIM_LABEL.to_owned()], ..Default::default() };
         self.volumes(query).map_ok(|volume| quoin_csi::controller::health(&volume)).try_collect().await
+    }
+
+    async fn report_missing(&self, claims: &[String]) -> Result<()> {
+        let request = v1::ReportClaimsRequest {
+            missing: claims.len() as u64,
+            first_missing: claims.first().cloned().unwrap_or_default(),
+        };
+        match quoin_rpc::ask!(self, report_claims, request).await {
+            // The managers are upgraded after the operator, and may start after it.
+            Err(status) if claims.is_empty() || status.code() == Code::Unimplemented => Ok(()),
+            reported => reported.map(drop),
+        }
     }
 
     async fn volumes_with_snapshots(&self) -> Result<Vec<v1::Volume>> {

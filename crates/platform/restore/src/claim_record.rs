@@ -1,13 +1,9 @@
 //! What it takes to give a volume back to its claim in another Kubernetes cluster. That is kept in the volume's labels,
 //! because backups carry those. So the keys and their values must stay readable for as long as backups are.
 
+use quoin_cluster::claims::{CLAIM_LABEL, NAMESPACE_LABEL};
 use quoin_cluster::{Labels, rules};
 use quoin_types::hex;
-
-/// The label with the namespace of a volume's claim.
-pub const NAMESPACE_LABEL: &str = "namespace";
-/// The label with the name of a volume's claim.
-pub const CLAIM_LABEL: &str = "claim";
 
 const CREATED: &str = "csi.quoin.io/claim-created";
 const CLASS: &str = "csi.quoin.io/class";

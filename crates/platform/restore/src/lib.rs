@@ -21,4 +21,5 @@ pub mod promote;
 pub mod returning;
 
 pub use caller::{Caller, Obstacle, Question};
-pub use claim_record::{CLAIM_LABEL, ClaimRecord, NAMESPACE_LABEL};
+pub use claim_record::ClaimRecord;
+pub use quoin_cluster::claims::{CLAIM_LABEL, NAMESPACE_LABEL};

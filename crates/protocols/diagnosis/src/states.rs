@@ -229,12 +229,19 @@ pub const fn mover_state(mover: &MoverStatus) -> (Mood, &'static str) {
 }
 
 /// Whether a mover can use a repository.
-pub const fn repository_state(repository: &MoverRepository) -> (Mood, &'static str) {
+pub fn repository_state(repository: &MoverRepository) -> (Mood, &'static str) {
     match (repository.id.is_empty(), repository.trouble.is_empty()) {
+        (false, _) if repository_trouble(repository).is_some() => (Mood::Watch, "read-only"),
         (false, _) => (Mood::Good, "open"),
         (true, true) => (Mood::Watch, "opening"),
         (true, false) => (Mood::Bad, "unusable"),
     }
+}
+
+/// Why a mover cannot open a repository, or cannot write to it.
+pub fn repository_trouble(repository: &MoverRepository) -> Option<&str> {
+    let of_writing = repository.write_trial.iter().map(|trial| trial.trouble.as_str());
+    std::iter::once(repository.trouble.as_str()).chain(of_writing).find(|trouble| !trouble.is_empty())
 }
 
 /// Whether a cluster refuses everybody without a certificate.

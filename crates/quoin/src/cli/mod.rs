@@ -63,7 +63,7 @@ pub(crate) enum Command {
     Volume(WithClient<command::volume::Command>),
     /// Create, list and delete snapshots of volumes
     Snapshot(WithClient<command::snapshot::Command>),
-    /// Create, restore, list, delete, export, serve and check backups
+    /// Set up, create, restore, list, delete, export, serve and check backups
     Backup(WithClient<command::backup::Command>),
     /// Follow another site's volumes through their backups, and take over from it
     Standby(WithClient<command::standby::Command>),
@@ -91,6 +91,8 @@ pub(crate) enum Command {
     Status(command::status::StatusArgs),
     /// Send alerts by mail or through a command of yours, or test that
     Alerts(WithClient<command::alerts::Command>),
+    /// Hide a note or a warning from the status, if you have decided to live with it
+    Dismiss(WithClient<command::dismiss::Command>),
     /// Show the rates and latencies of the busiest volumes or disks
     Top(command::top::TopArgs),
     /// Test the cluster with a checked load, faults or a power cut

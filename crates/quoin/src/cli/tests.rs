@@ -166,7 +166,8 @@ fn a_snapshot_is_named_in_one_word_or_in_two() {
 #[test]
 fn every_command_is_harmless_or_in_the_table_of_what_destroys_data() {
     const MANUAL: &str = include_str!("../../../../docs/reference/destruction.md");
-    const HARMLESS: &str = "status, events, top, console login, alerts test, alerts run, dev start, dev stop, dev kill, init, \
+    const HARMLESS: &str = "status, events, top, console login, alerts test, alerts run, dismiss alerts, dismiss backups, \
+        backup setup, policy run, dev start, dev stop, dev kill, init, \
         join, disk check, disk dump, disk inventory, volume create, volume list, volume show, volume why-slow, volume verify, \
         volume undelete, volume resize, volume rename, volume flatten, volume demote, volume limit, volume rewrap, \
         volume publish, volume unpublish, volume detach, volume hand-over, volume clear-reservations, volume move, \

@@ -11,6 +11,7 @@ pub(crate) mod console;
 pub(crate) mod csi;
 pub(crate) mod dev;
 pub(crate) mod disk;
+pub(crate) mod dismiss;
 pub(crate) mod drill;
 pub(crate) mod events;
 pub(crate) mod gateway;

@@ -22,6 +22,7 @@ pub(super) fn render(status: &ClusterStatus, paint: Paint) -> String {
         }
         lines.extend(cause.consequences.iter().map(|finding| format!("    - {}", finding.text)));
     }
+    lines.extend(status.notes.iter().map(|note| format!("  note: {}\n    hint: {}", note.text, note.advice)));
     lines.join("\n") + "\n"
 }
 

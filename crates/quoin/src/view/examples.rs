@@ -129,6 +129,7 @@ pub(crate) fn a_mover() -> v1::MoverStatus {
         name: name.to_owned(),
         id: id.to_vec(),
         trouble: trouble.to_owned(),
+        ..Default::default()
     };
     v1::MoverStatus {
         name: "mover-1".to_owned(),

@@ -239,6 +239,28 @@ pub(crate) fn movers(movers: &[v1::MoverStatus], paint: Paint, indent: usize) ->
     table(&heading, movers.iter().map(row).collect(), indent, "no movers are known")
 }
 
+/// A table of the repositories that the cluster uses.
+pub(crate) fn repositories(all: &[v1::RepositoryStatus], indent: usize) -> String {
+    let row = |one: &v1::RepositoryStatus| {
+        let period = human(Duration::from_millis(one.period_ms));
+        let read_back = match one.terms {
+            None => "not now".to_owned(),
+            Some(terms) if terms.every_ms == 0 => "never".to_owned(),
+            Some(terms) if one.period_ms > terms.every_ms => {
+                format!("every {period}, as `read_back_rate` allows")
+            }
+            Some(_) => format!("every {period}"),
+        };
+        let size = match one.unmeasured {
+            0 => Size(one.bytes).to_string(),
+            all if all == one.series => "-".to_owned(),
+            _ => format!("over {}", Size(one.bytes)),
+        };
+        vec![one.name.clone(), one.series.to_string(), size, read_back]
+    };
+    table(&["NAME", "VOLUMES", "SIZE", "READ BACK"], all.iter().map(row).collect(), indent, "none is used")
+}
+
 fn last_seen(silent_ms: u64) -> String {
     match silent_ms {
         u64::MAX => "never".to_owned(),

@@ -49,6 +49,9 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
         &listed,
     );
     push_movers(&mut text, &status.movers, paint);
+    if !status.repositories.is_empty() {
+        push_section(&mut text, paint, "repositories", "", &lists::repositories(&status.repositories, 2));
+    }
     let volumes = partial(&status.volumes, status.volumes_left_out as usize, "quoin volume list", |some| {
         lists::volumes(some, false, paint, 2)
     });
@@ -88,8 +91,9 @@ fn push_movers(text: &mut String, movers: &[MoverStatus], paint: Paint) {
         return;
     }
     let online = movers.iter().filter(|mover| mover.online).count();
-    let is_troubled =
-        |mover: &MoverStatus| !mover.online || mover.repositories.iter().any(|one| one.id.is_empty());
+    let is_troubled = |mover: &MoverStatus| {
+        !mover.online || mover.repositories.iter().any(|one| words::repository_state(one).0 != Mood::Good)
+    };
     let listed =
         shortened(movers, is_troubled, "quoin status --output json", |some| lists::movers(some, paint, 2));
     push_section(text, paint, "movers", &format!("{online} of {} online", movers.len()), &listed);

@@ -1,11 +1,14 @@
 //! One run: sets up a cluster from a seed, causes faults, heals everything, and checks what must hold then.
 
-use crate::checker::{self, backups_are_whole, repairs_end, slowness_is_explained, turns_go_on};
+use crate::checker::{
+    self, backups_are_whole, damage_is_named, repairs_end, slowness_is_explained, turns_go_on,
+};
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
 use crate::trace::Trace;
 use crate::world::{HEARTBEAT, World};
+use quoin_cluster::series::Record;
 use quoin_cluster::{Reason, Replica, ReplicaState, Segment, Volume};
 use quoin_gateway::core::VolumeReport;
 use quoin_history::History;
@@ -13,6 +16,7 @@ use quoin_replication::writer::VoterHealth;
 use quoin_types::mark::{self, Marks};
 use quoin_types::{EXTENT_BYTES, VolumeId};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// How long a cluster without faults may take to create its volumes, and then to answer a request.
 const SETUP_MAX: Nanos = 20 * SECOND;
@@ -290,30 +294,43 @@ fn rebuild(world: &mut World) -> Result<(), String> {
 /// All jobs end, and every volume can be backed up. A collection then keeps what is pinned, and without the pins it leaves
 /// nothing that is not needed.
 fn finish_backups(world: &mut World) -> Result<(), String> {
-    let rest = |world: &mut World| {
-        until(world, HEALING_MAX, "the jobs of movers do not end", World::backups_are_at_rest)
-            .map_err(|problem| format!("{problem}, {:?}", world.managers.backups))
+    world.setup.backups.read_back_every = Duration::ZERO;
+    rest_backups(world)?;
+    back_up_all(world)?;
+    // A deletion gives a series an accepted head above all its other objects, and a collection follows it.
+    for action in [World::delete_backup, World::remove_pins, World::delete_backup] {
+        world.all_series().into_iter().for_each(|series| action(world, series));
+        rest_backups(world)?;
+    }
+    world
+        .all_series()
+        .into_iter()
+        .try_for_each(|series| backups_are_whole::nothing_is_unneeded(world, series))?;
+    // The checks of restores and standbys count on sound backups.
+    if world.setup.has_restores { Ok(()) } else { damage_is_named::run(world) }
+}
+
+pub(crate) fn rest_backups(world: &mut World) -> Result<(), String> {
+    let is_at_rest = |world: &mut World| {
+        let is_examined = |record: &Record| !record.read_back.is_thorough();
+        world.backups_are_at_rest() && world.managers.backups.records_from(VolumeId(0)).all(is_examined)
     };
-    rest(world)?;
+    until(world, HEALING_MAX, "the jobs of movers do not end", is_at_rest)
+        .map_err(|problem| format!("{problem}, {:?}", world.managers.backups))
+}
+
+pub(crate) fn back_up_all(world: &mut World) -> Result<(), String> {
     // An attachment that was requested before the healing may still end that of a snapshot.
     let mut lacking = world.volume_ids();
     for _ in 0..ATTEMPTS_MAX {
         let asked: Vec<_> = lacking.iter().map(|volume| (*volume, world.back_up(*volume, false))).collect();
-        rest(world)?;
+        rest_backups(world)?;
         lacking = asked.into_iter().filter(|(_, name)| !world.is_backed_up(name)).map(|(id, _)| id).collect();
     }
     if !lacking.is_empty() {
         return Err(format!("the volumes {lacking:?} cannot be backed up: {:?}", world.managers.backups));
     }
-    // A deletion gives a series an accepted head above all its other objects, and a collection follows it.
-    for action in [World::delete_backup, World::remove_pins, World::delete_backup] {
-        world.all_series().into_iter().for_each(|series| action(world, series));
-        rest(world)?;
-    }
-    world
-        .all_series()
-        .into_iter()
-        .try_for_each(|series| backups_are_whole::nothing_is_unneeded(world, series))
+    Ok(())
 }
 
 pub(crate) fn step(world: &mut World, time: Nanos) -> Result<(), String> {

@@ -88,6 +88,8 @@ pub(crate) struct BackupSetup {
     pub(crate) late_heads_permille: u64,
     /// Whether the managers are rebuilt without knowing the time (rule B5).
     pub(crate) has_wrong_clock: bool,
+    /// How often everything is read back now (rule B15). Zero: only after damage.
+    pub(crate) read_back_every: Duration,
 }
 
 impl BackupSetup {
@@ -105,6 +107,7 @@ impl BackupSetup {
             refusals_permille: random.pick(&[0, 100, 500]),
             late_heads_permille: random.pick(&[50, 300]),
             has_wrong_clock: random.permille(400),
+            read_back_every: Duration::from_millis(random.pick(&[0, 1, 1000])),
         }
     }
 }

@@ -197,6 +197,25 @@ groups:
             A volume's last backup of policy {{ $labels.policy }} is {{ $value | humanizeDuration }} old.
             `quoin policy show {{ $labels.policy }}` says why.
       # Only the leader has the next three metrics, so they look back across an election.
+      - alert: QuoinBackupRepositoryUnwritable
+        expr: max by (repository) (max_over_time(quoin_manager_backup_repository_unwritable[3m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: No mover can write to repository {{ $labels.repository }}, so no backup is made. `quoin status` says why.
+      - alert: QuoinBackupReadBackLate
+        expr: max by (repository) (max_over_time(quoin_manager_backup_read_back_late[3m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The backups in repository {{ $labels.repository }} are not read back in time. See `quoin backup jobs`.
+      - alert: QuoinClaimWithoutVolume
+        expr: max(quoin_claims_without_volumes) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value }} claims are bound to volumes that do not exist. Do not delete them: their events say what to do.
       - alert: QuoinBackupCheckFailed
         expr: max by (repository) (max_over_time(quoin_manager_backup_checks_failed[3m])) > 0
         labels: {severity: warning}

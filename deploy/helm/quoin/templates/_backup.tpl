@@ -44,6 +44,12 @@ server_side_encryption = {{ toJson . }}
 {{- with .kmsKeyId }}
 kms_key_id = {{ toJson . }}
 {{- end }}
+{{- with .readBackEvery }}
+read_back_every = {{ toJson . }}
+{{- end }}
+{{- with .readBackRate }}
+read_back_rate = {{ toJson . }}
+{{- end }}
 {{- if .customerKey }}
 customer_key_file = {{ print $dir "/customer-key" | toJson }}
 {{- end }}
@@ -63,7 +69,7 @@ quoin-backup-{{ regexReplaceAll "[^a-z0-9]" (lower .) "-" }}-{{ sha256sum . | tr
 {{- define "quoin.checkRepositories" -}}
 {{- range $name, $repository := include "quoin.repositories" . | fromJson -}}
   {{- $key := print "backup.repositories." $name -}}
-  {{- $others := omit $repository "secret" "nfs" "claim" -}}
+  {{- $others := omit $repository "secret" "nfs" "claim" "readBackEvery" "readBackRate" -}}
   {{- if ne (len (pick $repository "url" "nfs" "claim")) 1 -}}
     {{- fail (printf "%s needs exactly one of url, nfs and claim" $key) -}}
   {{- else if and $others (not .url) -}}

@@ -83,6 +83,8 @@ rules:
     verbs: [get, list, watch, create, update, patch, delete]
   - {apiGroups: [""], resources: [pods], verbs: [get]}
   - {apiGroups: [apps], resources: [replicasets], verbs: [get]}
+  # The operator replaces the pods of a failed first install.
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

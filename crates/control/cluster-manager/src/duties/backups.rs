@@ -3,10 +3,10 @@
 use super::Duty;
 use crate::view::View;
 use crate::view::backups::{awaits_snapshot, subject};
-use quoin_cluster::backups::{Attempt, Job, Series, Task};
-use quoin_cluster::commands::{AbandonBackupJob, AttemptResult, BeginAttempt, EndAttempt};
+use quoin_cluster::backups::{Attempt, Job, Lane, Series, Task};
+use quoin_cluster::commands::{AbandonBackupJob, AttemptEnd, AttemptResult, BeginAttempt, EndAttempt};
 use quoin_cluster::planner::expiry;
-use quoin_cluster::{ClusterTime, Command};
+use quoin_cluster::{ClusterTime, Command, Format};
 use quoin_types::InstanceId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 const AT_ONCE: usize = 64;
 /// How many jobs about pins a mover gets at once. They come on top of its others, so that no restore waits for a backup.
 const PIN_JOBS_MAX: usize = 16;
+/// The same for those that only read, so that no backup waits for them. Each has another repository, and takes 40 MiB.
+const READING_JOBS_MAX: usize = 4;
 /// For how many heartbeats a job waits for a repository whose name another one has. Its movers may only be restarting.
 const REPLACED_AFTER: u32 = 60;
+
+/// How many more jobs of each lane each mover may get.
+type Room = BTreeMap<Lane, BTreeMap<InstanceId, usize>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct BackupJobs {
@@ -28,21 +33,30 @@ pub(crate) struct BackupJobs {
 impl Duty for BackupJobs {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
         let (backups, mut commands) = (view.state.backups(), Vec::new());
-        let mut room: BTreeMap<InstanceId, usize> =
-            view.live.online_movers().map(|(instance, mover)| (instance, mover.jobs_max)).collect();
-        let mut pin_room: BTreeMap<InstanceId, usize> = room.keys().map(|one| (*one, PIN_JOBS_MAX)).collect();
+        let mut room = Room::new();
+        for (instance, mover) in view.live.online_movers() {
+            let lanes = [
+                (Lane::Heads, mover.jobs_max),
+                (Lane::Pins, PIN_JOBS_MAX),
+                (Lane::Reading, READING_JOBS_MAX),
+            ];
+            for (lane, jobs_max) in lanes {
+                room.entry(lane).or_default().insert(instance, jobs_max);
+            }
+        }
         for (job, attempt) in backups.pending().filter_map(|job| Some((job, job.attempt.as_ref()?))) {
-            let room = if job.task.is_about_pin() { &mut pin_room } else { &mut room };
+            let room = room.entry(job.task.lane()).or_default();
             room.entry(attempt.instance).and_modify(|room| *room = room.saturating_sub(1));
         }
         let before = std::mem::take(&mut self.failed_at);
-        let running = backups.pending().filter(|job| job.attempt.is_some() && !job.task.is_about_pin());
+        let running = backups.pending().filter(|job| job.attempt.is_some() && job.task.lane() == Lane::Heads);
         let mut busy: BTreeSet<Series> = running.map(Job::series).collect();
         let mut pausing = BTreeMap::<Series, &str>::new();
         for job in backups.pending() {
             // The jobs of a series keep their order, even if the first one has to wait.
-            let is_next = job.task.is_about_pin() || busy.insert(job.series());
-            let is_next = is_next && pausing.get(&job.series()).is_none_or(|name| may_overtake(job, name));
+            let is_next = job.task.lane() != Lane::Heads
+                || (busy.insert(job.series())
+                    && pausing.get(&job.series()).is_none_or(|name| may_overtake(job, name)));
             let is_pausing = job.attempt.is_none() && !self.has_paused(view, job, &before);
             if is_next
                 && is_pausing
@@ -51,7 +65,7 @@ impl Duty for BackupJobs {
                 busy.remove(&job.series());
                 pausing.insert(job.series(), name);
             }
-            let room = if job.task.is_about_pin() { &mut pin_room } else { &mut room };
+            let room = room.entry(job.task.lane()).or_default();
             let command = match &job.attempt {
                 Some(attempt) => ended(view, job, attempt).or_else(|| without_snapshot(view, job)),
                 None => without_snapshot(view, job).or_else(|| reprieved(view, job)).or_else(|| {
@@ -113,7 +127,9 @@ fn ended(view: View<'_>, job: &Job, attempt: &Attempt) -> Option<Command> {
     let mover = view.live.movers().get(&attempt.instance);
     let is_gone = mover.map_or(!view.live.is_leader_new(), |mover| !view.live.is_mover_online(mover));
     let result = match mover.and_then(|mover| mover.results.get(&attempt.number)) {
-        Some(result) => view.try_another_mover(job, result).unwrap_or_else(|| result.clone()),
+        Some(result) => {
+            view.try_another_mover(job, result).unwrap_or_else(|| judged(view, job, result.clone()))
+        }
         None if is_gone => {
             let how = if mover.is_some_and(|mover| mover.left) { "was stopped" } else { "no longer reports" };
             AttemptResult::failed(format!("mover {} {how}", attempt.mover), "see that mover's log")
@@ -121,6 +137,19 @@ fn ended(view: View<'_>, job: &Job, attempt: &Attempt) -> Option<Command> {
         None => return None,
     };
     Some(EndAttempt { job: job.id, number: attempt.number, result }.into())
+}
+
+/// A result as the state takes it.
+fn judged(view: View<'_>, job: &Job, mut result: AttemptResult) -> AttemptResult {
+    result.findings.take_if(|_| view.state.format() < Format::V9);
+    // Whoever waits for a backup should hear at once of what will not pass. The snapshot of a deleted volume gets its tries.
+    let may_give_up = subject(view.state, job).is_some_and(|(volume, _)| volume.retained.is_none());
+    let is_denied =
+        view.failed_writes(job.repository_id).is_some_and(|all| all.iter().all(|(_, trial)| trial.is_denied));
+    if result.end == AttemptEnd::Failed && may_give_up && is_denied {
+        result.end = AttemptEnd::Refused;
+    }
+    result
 }
 
 /// Gives up a job whose snapshot has ended with its attachment, or was lost.
@@ -157,11 +186,11 @@ fn assign(view: View<'_>, job: &Job, room: &mut BTreeMap<InstanceId, usize>) -> 
     if room.values().all(|room| *room == 0) || awaits_snapshot(view.state, job) {
         return None;
     }
-    let able = view
-        .live
-        .online_movers()
-        .filter(|(instance, mover)| room[instance] > 0 && mover.has_open(job.repository_id));
+    let able = view.live.online_movers().filter(|(instance, mover)| room[instance] > 0 && mover.can_do(job));
     let mut able: Vec<_> = able.collect();
+    if job.task.lane() == Lane::Heads && view.failed_writes(job.repository_id).is_none() {
+        able.retain(|(_, mover)| mover.failed_write(job.repository_id).is_none());
+    }
     // A refused pin gets few attempts, so their order must not change in between.
     if job.failures == 0 || !job.task.is_about_pin() {
         able.sort_by_key(|(instance, _)| std::cmp::Reverse(room[instance]));

@@ -31,7 +31,9 @@ impl Duty for BinKeeper {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
         let state = view.state;
         let elapsed_ms = view.live.elapsed_ms(state).unwrap_or(0);
-        let expired = state.bin().filter(|(_, bin)| bin.left_ms(elapsed_ms) == 0);
+        let expired = state
+            .bin()
+            .filter(|(volume, bin)| bin.left_ms(elapsed_ms) == 0 && !state.owes_last_backup(volume));
         let mut doomed: Doomed = expired.map(|(volume, _)| (volume.id, String::new())).collect();
         // What expires may be enough, and a new leader has too few reports.
         if doomed.is_empty() && !view.live.is_leader_new() {
@@ -54,7 +56,8 @@ impl BinKeeper {
         if bin.is_empty() {
             return;
         }
-        bin.sort_by_key(|(volume, bin)| lifetime_ms(volume, *bin));
+        // A claim that still lacks its last backup goes last.
+        bin.sort_by_cached_key(|(volume, bin)| (state.owes_last_backup(volume), lifetime_ms(volume, *bin)));
         let bin: Vec<&Volume> = bin.into_iter().map(|(volume, _)| volume).collect();
 
         let volumes = (state.volumes().len() - state.deleted_volumes().count()) as u64;

@@ -30,6 +30,7 @@ mod pairs;
 mod pins;
 mod policies;
 mod reached;
+mod read_back;
 mod repair;
 mod setbacks;
 mod sources;
@@ -138,6 +139,7 @@ duties! {
     nearby: nearby::Nearby, every Check;
     hosts: hosts::Hosts, every Heartbeat;
     upkeep: upkeep::Upkeep, every Heartbeat;
+    read_back: read_back::ReadBack, every Heartbeat;
     probes: findings::probes::Probes, every Heartbeat;
     links: findings::links::Links, every Heartbeat;
     troubles: findings::troubles::Troubles, every Heartbeat;

@@ -3,7 +3,7 @@
 use super::Duty;
 use crate::view::View;
 use quoin_cluster::Command;
-use quoin_cluster::backups::{JOBS_MAX, RepositoryId, Task};
+use quoin_cluster::backups::{JOBS_MAX, Lane, RepositoryId, Task};
 use quoin_cluster::commands::BeginBackupJob;
 use quoin_cluster::planner::{expiry, upkeep};
 use quoin_types::VolumeId;
@@ -32,7 +32,7 @@ impl Duty for Upkeep {
                 // One that waits behind a backup, which may take days, must not hold up those of the other series.
                 *counts.entry(job.repository_id).or_default() +=
                     usize::from(!running.contains(&job.series()));
-            } else if job.attempt.is_some() {
+            } else if job.attempt.is_some() && job.task.lane() == Lane::Heads {
                 running.insert(job.series());
             }
         }

@@ -19,6 +19,7 @@ mod names;
 #[cfg(test)]
 mod names_tests;
 mod nodes;
+mod outside;
 mod refusals;
 mod report;
 mod restarts;
@@ -118,6 +119,7 @@ pub(crate) struct Live {
     inspections: Inspections,
     inquiries: Inquiries,
     exposed_files: secrets::ExposedFiles,
+    outside: outside::Outside,
     key_checks: KeyChecks,
     key_orders: KeyOrders,
     movers: BTreeMap<InstanceId, MoverReport>,
@@ -210,6 +212,7 @@ impl Live {
         self.key_orders.retain(|_, order| now < order.until);
         self.tidy_revoked_gateways(state);
         self.exposed_files.retain(|_, (at, _)| now.since(*at) <= patience);
+        self.outside.tidy(now);
         self.inquiries.tidy(now);
         self.clocks.tidy(now, patience);
         self.judge_own_clock(state);

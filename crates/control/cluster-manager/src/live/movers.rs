@@ -2,7 +2,7 @@
 
 use super::Live;
 use quoin_api::v1;
-use quoin_cluster::backups::RepositoryId;
+use quoin_cluster::backups::{Job, RepositoryId, Task};
 use quoin_cluster::commands::AttemptResult;
 use quoin_cluster::{ClusterTime, Host};
 use quoin_types::{ClusterId, InstanceId, SnapshotId, VolumeId};
@@ -34,6 +34,12 @@ pub(crate) struct MoverReport {
     pub(crate) host: Option<Host>,
     pub(crate) jobs_max: usize,
     pub(crate) repositories: BTreeMap<String, Reach>,
+    /// By the same names, on which terms it reads them back.
+    pub(crate) read_back: BTreeMap<String, v1::ReadBackTerms>,
+    /// And what has become of its last test objects there.
+    pub(crate) write_trials: BTreeMap<String, v1::WriteTrial>,
+    /// Whether it can note damage, which came with version 0.6.0.
+    pub(crate) can_mark: bool,
     /// How far each attempt is, by its number.
     pub(crate) done_bytes: BTreeMap<u64, u64>,
     /// For how long an attempt has made no progress, if that is unusual.
@@ -58,6 +64,29 @@ impl MoverReport {
 
     pub(crate) fn has_open(&self, repository: RepositoryId) -> bool {
         self.repositories.values().any(|reach| *reach == Reach::Open(repository))
+    }
+
+    fn name_of(&self, repository: RepositoryId) -> Option<&String> {
+        self.repositories.iter().find(|(_, reach)| **reach == Reach::Open(repository)).map(|(name, _)| name)
+    }
+
+    /// `None` unless it has the repository open, and reads it back.
+    pub(crate) fn read_back_terms(&self, repository: RepositoryId) -> Option<v1::ReadBackTerms> {
+        self.read_back.get(self.name_of(repository)?).copied()
+    }
+
+    /// Its last test object in a repository that it has open, if that could not be written.
+    pub(crate) fn failed_write(&self, repository: RepositoryId) -> Option<&v1::WriteTrial> {
+        self.write_trials.get(self.name_of(repository)?).filter(|trial| !trial.trouble.is_empty())
+    }
+
+    /// Whether it could be given a job.
+    pub(crate) fn can_do(&self, job: &Job) -> bool {
+        match job.task {
+            Task::ReadBack(_) | Task::Search => self.read_back_terms(job.repository_id).is_some(),
+            Task::Mark(_) => self.can_mark && self.has_open(job.repository_id),
+            _ => self.has_open(job.repository_id),
+        }
     }
 }
 

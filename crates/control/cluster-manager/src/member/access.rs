@@ -3,6 +3,7 @@
 //! A caller's role decides which methods it may call, which any manager checks before it reads the request. The leader
 //! checks that again, and also that storage nodes, gateways and movers speak only for themselves.
 
+use super::mounts;
 use super::request::Request;
 use crate::refused::Refused;
 use quoin_cluster::{RefusalKind, State, Volume};
@@ -25,6 +26,8 @@ pub enum Audience {
     Mounters,
     /// Admins and controllers.
     Controllers,
+    /// Admins, controllers, and gateways for the temporary volumes through which their machines mount snapshots and backups.
+    Borrowers,
     /// Admins.
     Admins,
     /// Admins, and gateways to retire the storage nodes of their own machines.
@@ -54,7 +57,15 @@ pub enum Audience {
 impl Audience {
     /// Whether a console may call its methods in a person's name. It gets no tokens, certificates or data that way.
     pub fn admits_delegations(self) -> bool {
-        matches!(self, Self::Viewers | Self::Controllers | Self::Admins | Self::Owners | Self::Auditors)
+        matches!(
+            self,
+            Self::Viewers
+                | Self::Controllers
+                | Self::Borrowers
+                | Self::Admins
+                | Self::Owners
+                | Self::Auditors
+        )
     }
 
     /// Which role its methods take, in words that follow a method's name.
@@ -74,7 +85,7 @@ impl Audience {
         match self {
             Self::Anybody | Self::Viewers | Self::Members => true,
             Self::Readers => matches!(role, Admin | Controller | Mover | Gateway),
-            Self::Mounters => matches!(role, Admin | Controller | Gateway),
+            Self::Mounters | Self::Borrowers => matches!(role, Admin | Controller | Gateway),
             Self::Controllers => matches!(role, Admin | Controller),
             Self::Admins | Self::KnownAdmins | Self::Auditors => role == Admin,
             Self::Nodes => role == StorageNode,
@@ -165,6 +176,11 @@ impl Caller {
             _ if let Request::Answer(answer) = request => answer.member == principal.to_string(),
             // Its handler finds out which machine the caller runs on.
             _ if matches!(request, Request::ReportShutdown(_)) => true,
+            // A machine's roles may have other names than the machine, and this only decides about a note.
+            _ if matches!(request, Request::ReportAlerts(_)) => true,
+            Role::Gateway if request.audience() == Audience::Borrowers => {
+                return mounts::check(request, &principal.name, state);
+            }
             Role::StorageNode => is_of_node(request, &principal.name, state),
             Role::Gateway if let Some(name) = machine_of(request) => {
                 return self.check_is_machine(name, state);

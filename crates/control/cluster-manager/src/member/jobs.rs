@@ -189,7 +189,10 @@ impl Member {
         job.is_applied |= outcome.is_some();
         let trigger = outcome.map_or(trigger, |outcome| Trigger::Applied(Ok(outcome)));
         if let Trigger::Applied(Ok(Outcome::Volume(volume))) = trigger
-            && matches!(job.call.request.audience(), Audience::Admins | Audience::Controllers)
+            && matches!(
+                job.call.request.audience(),
+                Audience::Admins | Audience::Controllers | Audience::Borrowers
+            )
         {
             job.changed.insert(volume);
         }

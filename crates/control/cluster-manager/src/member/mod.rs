@@ -20,6 +20,7 @@ mod handlers;
 mod jobs;
 mod manager_list;
 mod membership;
+mod mounts;
 mod outbound;
 mod request;
 mod room;

@@ -24,7 +24,7 @@ macro_rules! requests {
                 get_volume GetVolume(v1::GetVolumeRequest) -> v1::Volume = volumes::get, Viewers, Reads;
                 list_volumes ListVolumes(v1::ListVolumesRequest) -> v1::ListVolumesReply = volumes::list, Viewers, Reads;
                 list_volume_summaries ListVolumeSummaries(v1::ListVolumeSummariesRequest) -> v1::ListVolumeSummariesReply = volumes::summaries, Viewers, Reads;
-                delete_volume DeleteVolume(v1::DeleteVolumeRequest) -> v1::DeleteVolumeReply = deletion::delete, Controllers, Changes;
+                delete_volume DeleteVolume(v1::DeleteVolumeRequest) -> v1::DeleteVolumeReply = deletion::delete, Borrowers, Changes;
                 undelete_volume UndeleteVolume(v1::UndeleteVolumeRequest) -> v1::Volume = deletion::undelete, Admins, Changes;
                 resize_volume ResizeVolume(v1::ResizeVolumeRequest) -> v1::Volume = volumes::resize, Controllers, Grows;
                 modify_volume ModifyVolume(v1::ModifyVolumeRequest) -> v1::Volume = volumes::modify, Controllers, Changes;
@@ -34,7 +34,7 @@ macro_rules! requests {
                 get_capacity GetCapacity(v1::GetCapacityRequest) -> v1::Capacity = volumes::capacity, Viewers, Reads;
 
                 retain_volume RetainVolume(v1::RetainVolumeRequest) -> v1::DeleteVolumeReply = deletion::retain, Controllers, Changes;
-                clone_volume CloneVolume(v1::CloneVolumeRequest) -> v1::Volume = clones::create, Controllers, Grows;
+                clone_volume CloneVolume(v1::CloneVolumeRequest) -> v1::Volume = clones::create, Borrowers, Grows;
                 flatten_volume FlattenVolume(v1::FlattenVolumeRequest) -> v1::Volume = clones::flatten, Controllers, Changes;
                 verify_volume VerifyVolume(v1::VerifyVolumeRequest) -> v1::Volume = verify::verify, Admins, Changes;
                 forget_source ForgetSource(v1::ForgetSourceRequest) -> v1::Volume = clones::forget_source, Admins, Changes;
@@ -92,6 +92,9 @@ macro_rules! requests {
                 describe_members DescribeMembers(v1::DescribeMembersRequest) -> v1::DescribeMembersReply = inquiries::describe, Admins, Reads;
                 get_last_known GetLastKnown(v1::GetLastKnownRequest) -> v1::LastKnown = status::last_known, Viewers, Reads;
                 list_events ListEvents(v1::ListEventsRequest) -> v1::ListEventsReply = status::events, Viewers, Reads;
+                report_alerts ReportAlerts(v1::ReportAlertsRequest) -> v1::ReportAlertsReply = warnings::report_alerts, Hosts, Reports;
+                report_claims ReportClaims(v1::ReportClaimsRequest) -> v1::ReportClaimsReply = warnings::report_claims, Controllers, Reports;
+                dismiss Dismiss(v1::DismissRequest) -> v1::DismissReply = warnings::dismiss, Admins, Changes;
                 get_quotas GetQuotas(v1::GetQuotasRequest) -> v1::Quotas = quotas::get, Viewers, Reads;
                 set_quota SetQuota(v1::SetQuotaRequest) -> v1::Quotas = quotas::set, Admins, Changes;
                 set_overcommit SetOvercommit(v1::SetOvercommitRequest) -> v1::Quotas = quotas::set_overcommit, Admins, Changes;
@@ -100,6 +103,8 @@ macro_rules! requests {
                 list_policies ListPolicies(v1::ListPoliciesRequest) -> v1::ListPoliciesReply = policies::list, Viewers, Reads;
                 set_policy SetPolicy(v1::SetPolicyRequest) -> v1::SetPolicyReply = policies::set, Controllers, Changes;
                 delete_policy DeletePolicy(v1::DeletePolicyRequest) -> v1::DeletePolicyReply = policies::delete, Controllers, Changes;
+                run_policy RunPolicy(v1::RunPolicyRequest) -> v1::PolicyRun = policies::run, Controllers, Grows;
+                get_policy_run GetPolicyRun(v1::GetPolicyRunRequest) -> v1::PolicyRunStatus = policies::get_run, Viewers, Reads;
                 report_filesystem ReportFilesystem(v1::ReportFilesystemRequest) -> v1::ReportFilesystemReply = filesystems::report, Mounters, Reports;
                 get_filesystems GetFilesystems(v1::GetFilesystemsRequest) -> v1::GetFilesystemsReply = filesystems::get, Viewers, Reads;
 
@@ -107,7 +112,7 @@ macro_rules! requests {
                 delete_backup DeleteBackup(v1::DeleteBackupRequest) -> v1::BackupJobStatus = backups::delete, Controllers, Changes;
                 delete_series DeleteSeries(v1::DeleteSeriesRequest) -> v1::BackupJobStatus = series::delete, Admins, Changes;
                 repair_series RepairSeries(v1::RepairSeriesRequest) -> v1::BackupJobStatus = series::repair, Admins, Changes;
-                restore_volume RestoreVolume(v1::RestoreVolumeRequest) -> v1::Volume = restores::create, Controllers, Grows;
+                restore_volume RestoreVolume(v1::RestoreVolumeRequest) -> v1::Volume = restores::create, Borrowers, Grows;
                 plan_restore PlanRestore(v1::PlanRestoreRequest) -> v1::RestorePlan = restores::rehearse, Controllers, Grows;
                 unpin_backup UnpinBackup(v1::UnpinBackupRequest) -> v1::BackupJobStatus = restores::unpin, Admins, Changes;
                 list_backup_jobs ListBackupJobs(v1::ListBackupJobsRequest) -> v1::ListBackupJobsReply = backups::jobs, Viewers, Reads;

@@ -91,7 +91,7 @@ impl View<'_> {
                 }
             }
             None if awaits_snapshot(self.state, job) => "waits for its snapshot".into(),
-            None if !self.live.online_movers().any(|(_, mover)| mover.has_open(job.repository_id)) => {
+            None if !self.live.online_movers().any(|(_, mover)| mover.can_do(job)) => {
                 if self.is_replaced(&job.repository, job.repository_id) {
                     let id = job.id;
                     Remark::suggest(

@@ -3,13 +3,16 @@
 use super::View;
 use crate::live::{MoverReport, Reach};
 use quoin_api::v1;
+use quoin_cluster::backups::Lane;
 use quoin_types::InstanceId;
 use std::collections::BTreeMap;
 
 impl View<'_> {
     pub(crate) fn movers(&self) -> Vec<v1::MoverStatus> {
         let mut jobs = BTreeMap::<InstanceId, u32>::new();
-        for attempt in self.state.backups().pending().filter_map(|job| job.attempt.as_ref()) {
+        // Reading takes none of a mover's room.
+        let counted = self.state.backups().pending().filter(|job| job.task.lane() != Lane::Reading);
+        for attempt in counted.filter_map(|job| job.attempt.as_ref()) {
             *jobs.entry(attempt.instance).or_default() += 1;
         }
         let shown = self.live.movers().iter().filter(|(_, report)| self.live.is_mover_shown(report));
@@ -27,7 +30,9 @@ impl View<'_> {
                 Reach::Open(id) => (id.0.to_vec(), String::new()),
                 Reach::Failed(why) => (Vec::new(), why.clone()),
             };
-            v1::MoverRepository { name: name.clone(), id, trouble }
+            let (read_back, write_trial) =
+                (report.read_back.get(name).copied(), report.write_trials.get(name).cloned());
+            v1::MoverRepository { name: name.clone(), id, trouble, read_back, write_trial }
         });
         v1::MoverStatus {
             name: report.name.clone(),

@@ -4,11 +4,16 @@ use super::View;
 use crate::findings::survey::{Delay, Findings};
 use crate::remark::Remark;
 use quoin_api::v1;
+use quoin_cluster::Volume;
+use quoin_cluster::backups::{Job, JobStage, Task};
 use quoin_cluster::codec::Codec;
-use quoin_cluster::planner::policies::Obstacle;
-use quoin_cluster::policy::{self, KEPT_MAX};
+use quoin_cluster::planner::policies::{self, Obstacle};
+use quoin_cluster::policy::{self, KEPT_MAX, Policy};
 use quoin_cluster::rules::GROUP_MEMBERS_MAX;
 use quoin_types::VolumeId;
+
+/// How many volumes that have failed in a run are named.
+const FAILED_NAMED_MAX: usize = 20;
 
 impl View<'_> {
     /// All policies, each with how its volumes fare if the leader knows that yet.
@@ -34,6 +39,49 @@ impl View<'_> {
             first_late: late.collect(),
             age_seconds: findings.age.as_secs(),
         }
+    }
+
+    /// How far a run that somebody has asked for has come. The last backups of deleted claims belong to it.
+    pub(crate) fn policy_run(&self, policy: &Policy, run: v1::PolicyRun) -> v1::PolicyRunStatus {
+        let (state, mut status) = (self.state, v1::PolicyRunStatus::default());
+        for (_, volume) in state.volumes().range(..=VolumeId(run.last_volume)) {
+            if !policies::covers(state, policy, volume) {
+                continue;
+            }
+            status.volumes += 1;
+            if !volume.is_in_bin() && !policies::lacks_run(state, policy, volume, run) {
+                status.done += 1;
+            } else if let Some(detail) = self.failure_in_run(policy, volume, run) {
+                status.failed += 1;
+                let named = v1::LateVolume { name: volume.name.clone(), detail };
+                status.first_failed.extend((status.first_failed.len() < FAILED_NAMED_MAX).then_some(named));
+            }
+        }
+        let no_mover = policy.repository.as_ref().and_then(|name| self.repository(name).err());
+        let no_gateway = self.live.online_gateways().next().is_none().then_some(Delay::NoGateway);
+        let no_gateway = no_gateway.map(|delay| self.delay_in_words(delay).text);
+        let is_own = |job: &&Job| {
+            matches!(job.task, Task::BackUp { .. }) && policy.repository.as_ref() == Some(&job.repository)
+        };
+        let failing = state.backups().pending().filter(is_own).find(|job| !job.trouble.is_empty());
+        let waits_for =
+            no_mover.map(|refused| refused.message).or(no_gateway).or(failing.map(|job| job.trouble.clone()));
+        v1::PolicyRunStatus { waits_for: waits_for.unwrap_or_default(), ..status }
+    }
+
+    /// Why a volume gets nothing from that run, unless somebody helps or waits for long.
+    fn failure_in_run(&self, policy: &Policy, volume: &Volume, run: v1::PolicyRun) -> Option<String> {
+        let backups = self.state.backups();
+        let jobs =
+            backups.records_of(volume.id).filter_map(|record| backups.job(record.runs_of(policy)?.job));
+        let mut own = jobs.filter(|job| job.task.snapshot().is_some_and(|id| id.0 > run.after_snapshot));
+        if let Some(job) = own.find(|job| job.stage == JobStage::Failed) {
+            return Some(format!("its backup has failed: {}", job.trouble));
+        }
+        let is_begun = policies::is_taking(policy, volume) || backups.is_running(policy, volume.id);
+        let obstacle = policies::obstacle(self.state, policy, volume)
+            .filter(|one| !is_begun && *one != Obstacle::Creating);
+        obstacle.map(|obstacle| self.delay_in_words(Delay::Blocked(obstacle)).text)
     }
 
     /// What is wrong with policies, and with the labels that name them.

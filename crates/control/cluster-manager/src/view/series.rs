@@ -1,6 +1,7 @@
 //! How people and Prometheus see the series of backups.
 
 use super::View;
+use super::repositories::is_reading_late;
 use crate::live::Reach;
 use crate::remark::Remark;
 use quoin_cluster::planner::drills;
@@ -20,7 +21,7 @@ pub struct RepositoryFigures {
     pub jobs: u64,
     /// Those of them whose last attempt has failed.
     pub failing_jobs: u64,
-    /// The series whose last check has failed, or has found damage.
+    /// The series whose last check has failed, or whose backups are damaged or cannot be read back.
     pub failed_checks: u64,
     /// The series whose check is overdue.
     pub late_checks: u64,
@@ -30,6 +31,14 @@ pub struct RepositoryFigures {
     pub late_drills: u64,
     /// The series whose last collection has failed.
     pub blocked_collections: u64,
+    /// Whether a policy names it, but no mover can write to it.
+    pub is_unwritable: bool,
+    /// What this cluster's backups need there.
+    pub bytes: u64,
+    /// Within which time all that is read back; 0 if it is not.
+    pub read_back_period_seconds: u64,
+    /// Whether the reading is behind that.
+    pub is_read_back_late: bool,
 }
 
 /// How fresh a volume's backups in one repository are.
@@ -58,11 +67,19 @@ impl View<'_> {
         }
         for record in self.records() {
             let figures = all.entry(&record.repository).or_default();
-            figures.failed_checks += u64::from(self.check_trouble(record).is_some());
+            let has_failed = self.check_trouble(record).or(self.reading_trouble(record)).is_some();
+            figures.failed_checks += u64::from(has_failed || self.damaged_backups(record) > 0);
             figures.late_checks += u64::from(is_check_late(self.state, record, now));
             figures.failed_drills += u64::from(self.drill_trouble(record).is_some());
             figures.late_drills += u64::from(drills::late(self.state, record, now).is_some());
             figures.blocked_collections += u64::from(!record.collection_trouble.is_empty());
+        }
+        let (repositories, unwritable) = (self.repositories(), self.repositories_without_writer());
+        for status in &repositories {
+            let figures = all.entry(&status.name).or_default();
+            (figures.bytes, figures.read_back_period_seconds) = (status.bytes, status.period_ms / 1000);
+            figures.is_unwritable = unwritable.contains(status.name.as_str());
+            figures.is_read_back_late = is_reading_late(status);
         }
         all.into_iter().map(|(name, figures)| (name.to_owned(), figures)).collect()
     }
@@ -137,8 +154,8 @@ impl View<'_> {
     }
 
     /// The records of the repositories that are in use, because the troubles of others would never end. While no mover
-    /// is online, all repositories count as in use.
-    fn records(&self) -> impl Iterator<Item = &Record> {
+    /// is online, all repositories count as in use, unless the operator has dismissed that.
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
         let policies = self.state.policies().values().filter_map(|policy| policy.repository.as_ref());
         let (mut names, mut ids) = (policies.collect::<BTreeSet<_>>(), BTreeSet::new());
         for (name, reach) in self.live.online_movers().flat_map(|(_, mover)| &mover.repositories) {
@@ -151,7 +168,7 @@ impl View<'_> {
         let all = self.state.backups().records_from(VolumeId(0));
         all.filter(move |record| {
             let Record { repository, repository_id, .. } = record;
-            is_unknown
+            (is_unknown && !record.dismissed.absence)
                 || ids.contains(repository_id)
                 || (names.contains(repository) && !self.is_replaced(repository, *repository_id))
         })

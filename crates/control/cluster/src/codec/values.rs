@@ -3,6 +3,7 @@
 use super::{Codec, CodecError};
 use crate::backups::{JobStage, RepositoryId};
 use crate::commands::{AttemptEnd, RequestId, SegmentAt};
+use crate::read_back::{Damage, Dismissal, ReadBack};
 use crate::{
     Cause, ChangeStage, ClusterTime, Content, Format, GroupStage, Keeping, Mode, Reason, ReplicaState,
     SnapshotState,
@@ -42,6 +43,8 @@ convert!(v1::Freeze => i32, |this| *this as i32, |m| Self::try_from(m).map_err(|
 convert!(v1::Reached => v1::Reached, |this| *this, |m| Ok(m));
 convert!(v1::DiskErrors => Option<v1::DiskErrors>, |this| Some(*this), |m| Ok(m.unwrap_or_default()));
 convert!(v1::Comparison => v1::Comparison, |this| this.clone(), |m| Ok(m));
+convert!(v1::SeriesMarks => v1::SeriesMarks, |this| this.clone(), |m| Ok(m));
+convert!(Box<v1::SeriesFindings> => v1::SeriesFindings, |this| (**this).clone(), |m| Ok(Self::new(m)));
 convert!(GatewayId => String, |this| this.0.clone(), |m| Ok(Self(m)));
 convert!(Epoch, Generation, NodeId, ReplicaId, SnapshotId, VolumeId => u64, |this| this.0, |m| Ok(Self(m)));
 convert!(ClusterTime => u64, |this| this.as_millis(), |m| Ok(Self::from_millis(m)));
@@ -82,6 +85,19 @@ optional!(u64, Epoch, SnapshotId => u64);
 optional!(Durability, v1::Freeze => i32);
 optional!(GatewayId => String);
 optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RepositoryId, RequestId, WrappedKey, [u8; 16] => Vec<u8>);
+
+/// Leaves out a message that has only defaults, so that a state of an older format stays as it was.
+macro_rules! unless_default {
+    ($($name:ty => $message:ty),*) => {$(
+        convert!(
+            $name => Option<$message>,
+            |this| (*this != Self::default()).then(|| this.to_message()),
+            |m| Codec::<$message>::from_message(m.unwrap_or_default())
+        );
+    )*};
+}
+
+unless_default!(ReadBack => v1::StateReadBack, Damage => v1::StateDamage, Dismissal => v1::StateDismissal);
 
 /// Stores an enum as the protobuf enum with the same variants. The variant after a `;` is stored as `UNSPECIFIED`. The
 /// last argument is what `UNSPECIFIED` is read as.

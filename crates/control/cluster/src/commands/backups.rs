@@ -1,7 +1,9 @@
 //! Jobs in repositories of backups: begun, given to movers, and ended (rules B1, B5).
 
-use super::{BeginSnapshot, Outcome, demotion, series, usable};
-use crate::backups::{Attempt, FAILURES_MAX, Head, JOBS_MAX, Job, JobStage, RepositoryId, Series, Task};
+use super::{BeginSnapshot, Outcome, demotion, read_back, series, usable};
+use crate::backups::{
+    Attempt, FAILURES_MAX, Head, JOBS_MAX, Job, JobStage, Lane, RepositoryId, Series, Task,
+};
 use crate::codec::{Codec, CodecError, codec};
 use crate::restores::{PinnedBackup, UnclaimedPin};
 use crate::snapshot_names::{unused_name, utc};
@@ -59,7 +61,7 @@ impl BeginBackup {
             return Err(Refusal::BackupPending { volume: volume.name.clone(), name });
         }
         // A deleted volume is kept as NAME~ID, but its backups are looked for under the name that it had.
-        let volume_name = volume.name.split('~').next().unwrap_or_default().to_owned();
+        let volume_name = volume.former_name().to_owned();
         let snapshot = match self.snapshot {
             Some(id) => id,
             None => {
@@ -164,8 +166,8 @@ impl BeginAttempt {
         let backups = &mut state.backups;
         let own = backups.job(self.job).ok_or(Refusal::BackupJobChanged)?;
         // B1
-        let excludes =
-            |job: &Job| job.id == own.id || (job.series() == own.series() && !own.task.is_about_pin());
+        let writes_head = |job: &Job| job.series() == own.series() && job.task.lane() == Lane::Heads;
+        let excludes = |job: &Job| job.id == own.id || (writes_head(job) && writes_head(own));
         if backups.pending().any(|job| excludes(job) && job.attempt.is_some()) {
             return Err(Refusal::BackupJobChanged);
         }
@@ -209,10 +211,12 @@ pub struct AttemptResult {
     pub pinned: Option<Box<PinnedBackup>>,
     /// Whether it was a collection that has left nothing but a head.
     pub is_series_empty: bool,
+    /// What it has learned about its series. Since format 9.
+    pub findings: Option<Box<v1::SeriesFindings>>,
 }
 
 codec!(AttemptResult <=> v1::AttemptResult {
-    end, head, uploaded_bytes, trouble, hint, highest_number, is_series_empty, pinned
+    end, head, uploaded_bytes, trouble, hint, highest_number, is_series_empty, pinned, findings
 });
 
 impl AttemptResult {
@@ -228,6 +232,7 @@ impl AttemptResult {
             highest_number: None,
             is_series_empty: false,
             pinned: None,
+            findings: None,
         }
     }
 }
@@ -283,6 +288,9 @@ impl EndAttempt {
             }
             AttemptEnd::Failed | AttemptEnd::Refused => end(state, id, JobStage::Failed),
         }
+        if let Some(findings) = &result.findings {
+            read_back::note_findings(state, &job, findings);
+        }
         if result.is_series_empty {
             series::forget_if_dead(state, job.series());
         }
@@ -318,6 +326,7 @@ fn end(state: &mut State, id: u64, stage: JobStage) {
     state.index.released.extend(job.task.snapshot().map(|snapshot| (job.volume_id, snapshot)));
     if !job.task.is_about_pin() {
         series::note_end(state, &job);
+        read_back::note_end(state, &job);
     }
     if let Task::Pin(task) = &job.task
         && !state.backups.unclaimed.contains_key(&id)
@@ -337,6 +346,7 @@ fn end(state: &mut State, id: u64, stage: JobStage) {
         (JobStage::Done, Task::Pin(_) | Task::Unpin(_)) => return,
         (JobStage::Done, Task::BackUp { .. }) => ("backup_created", "is complete".to_owned()),
         (JobStage::Done, Task::Prune { .. } | Task::Collect | Task::Check { .. }) => return,
+        (JobStage::Done, Task::ReadBack(_) | Task::Mark(_) | Task::Search) => return,
         (JobStage::Done, Task::Expire { .. }) if job.trouble.is_empty() => {
             ("backups_expired", "is complete".to_owned())
         }

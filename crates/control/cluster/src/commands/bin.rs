@@ -69,7 +69,18 @@ impl Discard {
             "" => ("volume_discarded", "has left the bin".to_owned()),
             why => ("volume_discarded_early", format!("has left the bin early, because {why}")),
         };
+        // A backup that has begun keeps its snapshot.
+        let is_missed = state.policies().values().any(|policy| {
+            state.awaits_last_backup(policy, volume) && !state.backups().is_running(policy, volume.id)
+        });
+        let name = volume.name.clone();
         deletion::free(state, self.volume, keeping, kind, &what);
+        if is_missed {
+            let text = format!(
+                "volume {name} has left the bin before its last backup, so its claim may return with older data"
+            );
+            state.record("last_backup_missed", &name, text);
+        }
         Ok(())
     }
 }

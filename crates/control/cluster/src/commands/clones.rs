@@ -171,7 +171,9 @@ impl BeginCloneSnapshot {
             return Ok(Outcome::Snapshot(shared.id));
         }
         let name = unused_name(&[volume], SNAPSHOT_PREFIX);
-        let outcome = BeginSnapshot { volume: volume.name.clone(), name }.apply(state)?;
+        let begin = BeginSnapshot { volume: volume.name.clone(), name };
+        begin.check_unreserved(state)?;
+        let outcome = begin.begin(state)?;
         if let Outcome::Snapshot(id) = outcome {
             state.change_snapshot(self.volume, id, |snapshot| {
                 snapshot.for_clone = Some(self.request_id);

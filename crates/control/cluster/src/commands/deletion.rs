@@ -143,6 +143,7 @@ fn unused(state: &State, id: VolumeId) -> Result<Option<&Volume>, Refusal> {
 
 fn delete(state: &mut State, id: VolumeId, keeping: Keeping, bin_ms: u64) {
     series::note_deletion(state, id);
+    state.note_later_life(id);
     let volume = &state.volumes[&id];
     if bin_ms == 0 || !volume.is_worth_the_bin() {
         // Whoever frees a volume in the bin has not asked to delete the snapshots that were kept.

@@ -15,6 +15,7 @@ mod comparisons;
 mod deletion;
 mod demotion;
 mod disk_errors;
+mod dismissals;
 mod drills;
 mod encryption;
 mod enrollment;
@@ -37,6 +38,7 @@ mod promotion;
 mod publications;
 mod quotas;
 mod reached;
+mod read_back;
 mod record_member;
 mod remove_node;
 mod replicas;
@@ -65,6 +67,7 @@ pub use comparisons::*;
 pub use deletion::*;
 pub use demotion::{Demote, DismissNotices, UndoDemotion, WithdrawDemotion};
 pub use disk_errors::*;
+pub use dismissals::*;
 pub use drills::*;
 pub use encryption::*;
 pub use enrollment::*;
@@ -218,6 +221,9 @@ commands! {
     SetPolicy = SetPolicy;
     DeletePolicy = DeletePolicy;
     BeginScheduled = BeginScheduled;
+    RequestRun = RequestRun, V9;
+    DismissAlerts = DismissAlerts, V9;
+    DismissBackups = DismissBackups, V9;
 
     Attach = Attach;
     Detach = Detach;
@@ -260,9 +266,9 @@ commands! {
     DismissNotices = DismissNotices;
 
     BeginBackup = BeginBackup;
-    BeginBackupJob = BeginBackupJob;
+    BeginBackupJob(command) = BeginBackupJob, if command.task.is_about_read_back() { V9 } else { Format::BASE };
     BeginAttempt = BeginAttempt;
-    EndAttempt = EndAttempt;
+    EndAttempt(command) = EndAttempt, if command.result.findings.is_some() { V9 } else { Format::BASE };
     AbandonBackupJob = AbandonBackupJob;
 
     RecordAuthority = RecordAuthority;

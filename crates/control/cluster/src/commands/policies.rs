@@ -54,9 +54,38 @@ impl DeletePolicy {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let name = &self.name;
         state.policies.remove(name).ok_or_else(|| Refusal::PolicyUnknown(name.clone()))?;
+        state.requested_runs.remove(name);
         state.roster_changed(None);
         state.record("policy_deleted", name, format!("policy {name} was deleted"));
         Ok(Outcome::Done)
+    }
+}
+
+/// Makes all volumes of a policy due. Ids tell which snapshots come later, whatever the clocks say.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RequestRun {
+    /// The policy's name.
+    pub policy: String,
+}
+
+codec!(RequestRun <=> v1::RequestRunCommand { policy });
+
+impl RequestRun {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let name = &self.policy;
+        state.policies.get(name).ok_or_else(|| Refusal::PolicyUnknown(name.clone()))?;
+        let run =
+            v1::PolicyRun { after_snapshot: state.counters.snapshot, last_volume: state.counters.volume };
+        state.requested_runs.insert(name.clone(), run);
+        state.record("policy_run_requested", name, format!("a run of policy {name} was requested"));
+        Ok(Outcome::Done)
+    }
+}
+
+impl State {
+    /// The last run of a policy that somebody has asked for.
+    pub fn requested_run(&self, policy: &str) -> Option<v1::PolicyRun> {
+        self.requested_runs.get(policy).copied()
     }
 }
 

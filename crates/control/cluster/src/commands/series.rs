@@ -4,9 +4,11 @@
 //! These jobs are begun even if too many are pending. Each replaces one that has ended, or had room when its run began.
 
 use super::backups::begin;
-use crate::backups::{Job, JobStage, RepositoryId, Series, Task};
+use super::read_back::stop_reading;
+use crate::backups::{Job, JobStage, Lane, RepositoryId, Series, Task};
 use crate::planner::expiry::Deletion;
 use crate::policy::Policy;
+use crate::read_back::ReadBack;
 use crate::restores::UnclaimedPin;
 use crate::series::{Origin, Record};
 use crate::{Feature, Snapshot, State};
@@ -14,9 +16,15 @@ use quoin_types::{SnapshotId, VolumeId};
 use std::collections::BTreeMap;
 
 /// The record of a series, which is created if necessary.
-fn record<'a>(state: &'a mut State, series: Series, repository: &str, volume: &str) -> &'a mut Record {
+pub(super) fn record<'a>(
+    state: &'a mut State,
+    series: Series,
+    repository: &str,
+    volume: &str,
+) -> &'a mut Record {
     let ((repository_id, volume_id), created_unix_ms) = (series, state.unix_ms());
-    let new = || Record { volume_id, repository_id, created_unix_ms, ..Record::default() };
+    let read_back = ReadBack { since_ms: state.elapsed_ms, ..ReadBack::default() };
+    let new = || Record { volume_id, repository_id, created_unix_ms, read_back, ..Record::default() };
     let record = state.backups.records.entry((volume_id, repository_id)).or_insert_with(new);
     (record.repository, record.volume) = (repository.to_owned(), volume.to_owned());
     record
@@ -26,10 +34,17 @@ fn record<'a>(state: &'a mut State, series: Series, repository: &str, volume: &s
 pub(super) fn await_snapshot(state: &mut State, policy: &Policy, volume: VolumeId, to: Option<RepositoryId>) {
     take_awaited(state, &policy.name, volume);
     if let Some((id, repository)) = to.zip(policy.repository.as_ref()) {
-        let name = state.volumes[&volume].name.clone();
-        let runs =
-            record(state, (id, volume), repository, &name).runs.entry(policy.name.clone()).or_default();
+        let name = state.volumes[&volume].former_name().to_owned();
+        let bin = state.volumes[&volume].bin();
+        let record = record(state, (id, volume), repository, &name);
+        let runs = record.runs.entry(policy.name.clone()).or_default();
         (runs.repository, runs.awaits_snapshot) = (repository.clone(), true);
+        // A last backup expires like the others, even if it is the first.
+        if let Some(bin) = bin {
+            let deletion =
+                record.deletion.get_or_insert_with(|| Deletion::at(bin.deleted_unix_ms, bin.since_ms));
+            deletion.policies.insert(policy.name.clone(), 0);
+        }
     }
 }
 
@@ -51,7 +66,7 @@ pub(super) fn back_up_awaited(
 ) {
     let found = &state.volumes[&volume];
     let Some(Snapshot { name, policy, group, .. }) = found.snapshot(snapshot).cloned() else { return };
-    let volume_name = found.name.clone();
+    let volume_name = found.former_name().to_owned();
     let Some((id, repository)) = take_awaited(state, &policy, volume) else { return };
     let origin =
         Origin { policy: policy.clone(), group: group.map(|group| group.id), volumes: members.to_vec() };
@@ -78,8 +93,7 @@ pub(super) fn note_deletion(state: &mut State, id: VolumeId) {
             }
         }
         if !policies.is_empty() {
-            record.deletion =
-                Some(Deletion { unix_ms, counted_ms: 0, counted_unix_ms: unix_ms, since_ms, policies });
+            record.deletion = Some(Deletion { policies, ..Deletion::at(unix_ms, since_ms) });
         }
     }
 }
@@ -168,6 +182,7 @@ fn note_backup(state: &mut State, job: &Job, snapshot: SnapshotId, origin: Optio
     let taken = state.volumes.get(&job.volume_id).and_then(|volume| volume.snapshot(snapshot));
     // A snapshot from before times were recorded has none, but 0 would mean that there is no backup.
     let taken = taken.map_or(0, |snapshot| snapshot.created_unix_ms).max(1);
+    let knows_runs = state.supports(Feature::RequestedRuns);
     let record = record_of(state, job);
     record.needs_backup = false;
     let Some(Origin { policy, volumes, .. }) = origin else {
@@ -175,7 +190,8 @@ fn note_backup(state: &mut State, job: &Job, snapshot: SnapshotId, origin: Optio
         return;
     };
     record.backed_up_unix_ms = taken;
-    record.runs.entry(policy.clone()).or_default().backed_up_unix_ms = taken;
+    let runs = record.runs.entry(policy.clone()).or_default();
+    (runs.backed_up_unix_ms, runs.snapshot) = (taken, knows_runs.then_some(snapshot));
     // The rules may have changed while the job ran.
     let known = state.policies.get(policy).filter(|known| known.repository.as_ref() == Some(&job.repository));
     let Some(keep) = known.map(|known| known.keep) else { return };
@@ -214,7 +230,9 @@ fn collect_soon(state: &mut State, job: &Job) {
 /// A collection has left nothing of a series. If its volume is gone too, it needs no more of them.
 pub(super) fn forget_if_dead(state: &mut State, series: Series) {
     let (repository, volume) = series;
-    if state.living(volume).is_err() && state.backups.pending().all(|job| job.series() != series) {
+    let needs_record = |job: &Job| job.series() == series && job.task.lane() == Lane::Heads;
+    if state.living(volume).is_err() && !state.backups.pending().any(needs_record) {
+        stop_reading(state, series);
         state.backups.records.remove(&(volume, repository));
         state.backups.accepted.remove(&series);
     }

@@ -28,7 +28,9 @@ impl BeginSnapshot {
         let Self { volume, name } = self;
         rules::check_snapshot_name(name)?;
         let found = state.volume_called(volume)?;
-        found.check_not_retained()?;
+        if !(found.is_in_bin() && state.supports(Feature::ClaimsInBin)) {
+            found.check_not_retained()?;
+        }
         if found.stage() != VolumeStage::Ready {
             return Err(Refusal::VolumeNotReady(volume.to_owned()));
         }
@@ -54,13 +56,18 @@ impl BeginSnapshot {
         Ok(found)
     }
 
-    /// Like [`Self::check`], for a snapshot that somebody has asked for.
+    /// Like [`Self::check`], for a snapshot that somebody has asked for. In the bin, only clones and backups get one.
     pub(super) fn check_requested(&self, state: &State) -> Result<(), Refusal> {
+        self.check_unreserved(state)?.check_not_retained()
+    }
+
+    /// Like [`Self::check`], but it leaves the reserve alone.
+    pub(super) fn check_unreserved<'a>(&self, state: &'a State) -> Result<&'a Volume, Refusal> {
         let is_for_backup = self.name.starts_with(rules::BACKUP_SNAPSHOT_PREFIX)
             && state.volume_named(&self.volume).is_some_and(|volume| volume.access != Access::Open);
         // The CSI driver keeps the snapshots of backups that fail, and those must not use up the reserve.
         let reserved = if is_for_backup { RESERVED_SNAPSHOTS / 2 } else { 0 };
-        self.check_with(state, reserved).map(|_| ())
+        self.check_with(state, reserved)
     }
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
@@ -89,7 +96,8 @@ impl State {
             name,
             epoch: volume.attachment.as_ref().map(|attachment| attachment.epoch),
             size_bytes: volume.size_bytes,
-            created_unix_ms: self.unix_ms(),
+            // In the bin, it shows the volume as it was deleted.
+            created_unix_ms: volume.bin().map_or(self.unix_ms(), |bin| bin.deleted_unix_ms),
             source: volume.source_for_snapshot(),
             ..Snapshot::default()
         }

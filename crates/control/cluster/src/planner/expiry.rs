@@ -35,6 +35,11 @@ pub struct Deletion {
 codec!(Deletion <=> v1::StateDeletion { unix_ms, counted_ms, counted_unix_ms, since_ms, policies });
 
 impl Deletion {
+    /// One at this moment of the wall clock and of elapsed time, without any policy yet.
+    pub(crate) const fn at(unix_ms: u64, since_ms: u64) -> Self {
+        Self { unix_ms, counted_ms: 0, counted_unix_ms: unix_ms, since_ms, policies: BTreeMap::new() }
+    }
+
     /// Counts the time up to now, by the count or by the clock, whichever says less.
     pub(crate) fn count(&mut self, unix_ms: u64) {
         let step = unix_ms.saturating_sub(self.counted_unix_ms).min(STEP_MS_MAX);
@@ -55,6 +60,10 @@ pub fn has_expired(state: &State, record: &Record, policy: &str, elapsed_ms: Opt
 
 /// The job that deletes such backups, if it is time for one.
 pub fn due(state: &State, record: &Record, unix_ms: u64, elapsed_ms: Option<u64>) -> Option<Task> {
+    // The last backup of a deleted claim would come after its expiry, and stay for good.
+    if state.living(record.volume_id).is_ok_and(|volume| state.owes_last_backup(volume)) {
+        return None;
+    }
     let (policy, _) = record.deletion.as_ref()?.policies.iter().find(|(policy, tried)| {
         (**tried == 0 || unix_ms.abs_diff(**tried) >= RETRY_AFTER_MS)
             && has_expired(state, record, policy, elapsed_ms)

@@ -29,6 +29,8 @@ pub struct Limit {
     rate: Arc<Mutex<RateLimit>>,
     piece_bytes: usize,
     wait_max: Duration,
+    /// A wider limit that also holds for it.
+    outer: Option<Box<Limit>>,
 }
 
 impl Limit {
@@ -36,7 +38,13 @@ impl Limit {
     pub fn new(bytes_per_second: u64, wait_max: Duration) -> Self {
         let piece_bytes = (bytes_per_second / PIECES_PER_SECOND).max(1);
         let rate = RateLimit::new(bytes_per_second, BURST_PIECES * piece_bytes);
-        Self { rate: Arc::new(Mutex::new(rate)), piece_bytes: piece_bytes as usize, wait_max }
+        Self { rate: Arc::new(Mutex::new(rate)), piece_bytes: piece_bytes as usize, wait_max, outer: None }
+    }
+
+    /// The same, but what it lets through also counts for another limit.
+    #[must_use]
+    pub fn within(self, outer: Option<Self>) -> Self {
+        Self { outer: outer.map(Box::new), ..self }
     }
 
     /// Waits for as long as it would take to transfer this.
@@ -65,7 +73,7 @@ impl Limit {
             (self.rate.lock().unwrap_or_else(PoisonError::into_inner), quoin_os::clock::now());
         let begins = rate.due().max(now);
         rate.spend(bytes as u64, begins);
-        begins.since(now)
+        begins.since(now).max(self.outer.as_ref().map_or(Duration::ZERO, |outer| outer.book(bytes)))
     }
 }
 

@@ -8,7 +8,7 @@ use object_store::client::{
     HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 use reqwest::StatusCode;
-use reqwest::header::{CONTENT_LENGTH, RANGE};
+use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, HeaderValue, RANGE};
 use std::error::Error;
 
 /// A page of a listing has a thousand names of up to 1 KiB.
@@ -39,19 +39,24 @@ pub(super) struct Examined(pub(super) Paced);
 #[async_trait::async_trait]
 impl HttpService for Examined {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let is_download = request.headers().contains_key(RANGE);
+        let range = request.headers().get(RANGE).cloned();
         let is_listing = parameter(&request, "list-type").is_some();
         let token = parameter(&request, "continuation-token");
-        let (head, body) = self.0.call(request).await.map_err(repeat)?.into_parts();
-        if is_download && head.status.is_success() {
+        let (mut head, body) = self.0.call(request).await.map_err(repeat)?.into_parts();
+        if let Some(range) = range.filter(|_| head.status.is_success()) {
             // Some servers ignore the range if the object is empty.
             let is_empty = head.headers.get(CONTENT_LENGTH).is_some_and(|length| length.as_bytes() == b"0");
-            return match head.status == StatusCode::PARTIAL_CONTENT || is_empty {
-                true => Ok(HttpResponse::from_parts(head, body)),
-                false => Err(repeat("the reply is not the part of the object that was asked for")),
-            };
+            if head.status == StatusCode::PARTIAL_CONTENT || is_empty {
+                return Ok(HttpResponse::from_parts(head, body));
+            }
+            let object = whole_object(&range, body).await?;
+            let covered = format!("bytes 0-{}/{}", object.len() - 1, object.len());
+            head.status = StatusCode::PARTIAL_CONTENT;
+            head.headers.insert(CONTENT_LENGTH, object.len().into());
+            head.headers.insert(CONTENT_RANGE, covered.try_into().expect("it is ASCII"));
+            return Ok(HttpResponse::from_parts(head, object.into()));
         }
-        let body = read(body).await?;
+        let body = read(body, BODY_BYTES_MAX).await?;
         let found = fault(head.status, &String::from_utf8_lossy(&body), is_listing, token.as_deref());
         match found {
             Some(fault) => Err(repeat(format!("HTTP {}, {fault}", head.status.as_u16()))),
@@ -60,11 +65,20 @@ impl HttpService for Examined {
     }
 }
 
-async fn read(body: HttpResponseBody) -> Result<Vec<u8>, HttpError> {
+/// RFC 9110, 14.2: a server may ignore a range, and some do if it covers the whole object. A proxy's page must not pass
+/// for a damaged object, so text is refused.
+async fn whole_object(range: &HeaderValue, body: HttpResponseBody) -> Result<Vec<u8>, HttpError> {
+    const OTHER: &str = "the reply is not the part of the object that was asked for";
+    let last = range.to_str().ok().and_then(|range| range.strip_prefix("bytes=0-")?.parse::<usize>().ok());
+    let object = read(body, last.ok_or_else(|| repeat(OTHER))? + 1).await?;
+    if !object.contains(&0) && str::from_utf8(&object).is_ok() { Err(repeat(OTHER)) } else { Ok(object) }
+}
+
+async fn read(body: HttpResponseBody, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
     let mut parts = body.bytes_stream();
     let mut whole = Vec::new();
     while let Some(part) = parts.try_next().await.map_err(repeat)? {
-        if whole.len() + part.len() > BODY_BYTES_MAX {
+        if whole.len() + part.len() > bytes_max {
             return Err(repeat("the reply is too long"));
         }
         whole.extend_from_slice(&part);

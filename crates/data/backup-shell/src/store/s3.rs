@@ -9,7 +9,7 @@ use super::trouble::{innermost, of_request};
 use super::{Limit, push_listed};
 use crate::Error;
 use crate::secrets::read_customer_key;
-use crate::settings::{Access, Encryption, S3};
+use crate::settings::{Access, Encryption, S3, amazon_endpoint};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
@@ -31,7 +31,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const RENEWAL: Duration = Duration::from_millis(200);
 
 /// How Kubernetes and container services on AWS tell a process its role.
-const ROLE_VARIABLES: [(&str, Setting); 5] = [
+const ROLE_VARIABLES: [(&str, Setting); 6] = [
+    ("AWS_ENDPOINT_URL_STS", Setting::StsEndpoint),
     ("AWS_ROLE_ARN", Setting::RoleArn),
     ("AWS_WEB_IDENTITY_TOKEN_FILE", Setting::WebIdentityTokenFile),
     ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", Setting::ContainerCredentialsRelativeUri),
@@ -188,6 +189,8 @@ fn builder(place: &S3, patience: Duration) -> Result<AmazonS3Builder, Error> {
             builder.with_credentials(Arc::new(CredentialsFile::open(path, place.profile.clone())?))
         }
         Access::InstanceRole => {
+            // The library only knows the domain of the main partition.
+            let builder = builder.with_config(Setting::StsEndpoint, amazon_endpoint("sts", &place.region));
             let set =
                 ROLE_VARIABLES.into_iter().filter_map(|(name, key)| Some((key, std::env::var(name).ok()?)));
             set.fold(builder, |builder, (key, value)| builder.with_config(key, value))

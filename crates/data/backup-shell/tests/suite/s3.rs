@@ -253,3 +253,20 @@ async fn the_keys_come_from_the_chosen_profile_or_the_default_or_the_only_one() 
         assert_eq!(request.lines().find_map(|line| line.strip_prefix("x-amz-security-token: ")), token);
     }
 }
+
+#[tokio::test]
+async fn a_whole_object_may_answer_a_range_that_covers_it() {
+    let (home, listener) = (Home::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let settings = settings_for(&home, listener.local_addr().unwrap());
+    let server = async {
+        loop {
+            answer(receive(&listener).await.0, 200, "etag: 1\r\n", "not\0ours").await;
+        }
+    };
+    tokio::select! {
+        result = settings.open(Duration::from_secs(5)) => {
+            assert!(matches!(result, Err(Error::Repository(Failure::Damaged { .. }))), "{result:?}");
+        }
+        () = server => {}
+    }
+}

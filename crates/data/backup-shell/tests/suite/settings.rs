@@ -145,3 +145,35 @@ fn a_key_for_the_server_is_checked_and_never_shown() {
     let shown = client(&home, lines).unwrap();
     assert!(shown.contains("encryption-customer-key") && !shown.contains(SECRET), "{shown}");
 }
+
+#[test]
+fn each_partition_of_aws_has_its_own_servers() {
+    for (region, domain) in [
+        ("us-gov-west-1", "amazonaws.com"),
+        ("cn-north-1", "amazonaws.com.cn"),
+        ("eusc-de-east-1", "amazonaws.eu"),
+    ] {
+        let settings = Home::new()
+            .settings(&format!("url = 's3://bucket'\nregion = '{region}'\ninstance_role = true"))
+            .unwrap();
+        let client = format!("{:?}", Store::new(&settings.location, PATIENCE).unwrap());
+        assert!(client.contains(&format!("\"https://s3.{region}.{domain}/bucket\"")), "{client}");
+    }
+}
+
+#[test]
+fn backups_are_read_back_monthly_unless_the_settings_say_otherwise() {
+    let read = |lines: &str| {
+        let terms =
+            Home::new().settings(&format!("url = 'file:///a'\n{lines}")).map(|settings| settings.read_back);
+        terms
+            .map(|terms| (terms.every.map(|every| every.as_secs() / 86_400), terms.bytes_per_second))
+            .map_err(|error| error.to_string())
+    };
+    assert_eq!(read(""), Ok((Some(30), 12_500_000)));
+    assert_eq!(read("read_back_every = '90d'\nread_back_rate = '8Mbit/s'"), Ok((Some(90), 1_000_000)));
+    assert_eq!(read("read_back_every = 'never'"), Ok((None, 12_500_000)));
+    for (key, value) in [("read_back_every", "0s"), ("read_back_every", "monthly"), ("read_back_rate", "0")] {
+        assert!(read(&format!("{key} = '{value}'")).unwrap_err().contains(key));
+    }
+}

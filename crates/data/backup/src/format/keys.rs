@@ -37,7 +37,7 @@ impl Key {
     }
 
     /// A name for the key that reveals nothing about it. That of a repository key is the id of the repository.
-    pub(crate) fn id(&self) -> [u8; 16] {
+    pub fn id(&self) -> [u8; 16] {
         first_half(self.derive(&[b"id"]).bytes())
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod index;
 pub(crate) mod keys;
 pub(crate) mod manifest;
 pub(crate) mod names;
+pub(crate) mod pack;
 pub(crate) mod seal;
 pub(crate) mod usage;
 

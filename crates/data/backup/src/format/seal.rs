@@ -118,20 +118,29 @@ impl Opener {
         Self { cipher: key.cipher(&name), name, kind }
     }
 
-    /// Verifies a piece, and only then decompresses it.
-    pub(crate) fn open(&self, offset: usize, piece: &[u8]) -> Result<Bytes, Error> {
-        let damaged = |why| Error::damaged(&self.name, why);
+    /// Verifies a piece, and leaves it encoded.
+    pub(crate) fn decrypt(&self, offset: usize, piece: &[u8]) -> Result<Vec<u8>, Error> {
         let mut opened = piece.to_vec();
         let verified = self.cipher.open_in_place(nonce(offset), associated(self.kind), &mut opened);
-        let length = verified.map_err(|_| damaged(UNVERIFIED))?.len();
+        let length = verified.map_err(|_| Error::damaged(&self.name, UNVERIFIED))?.len();
         opened.truncate(length);
-        let max = self.kind.content_bytes_max();
+        Ok(opened)
+    }
+
+    /// Verifies a piece, and only then decompresses it, to at most `max` bytes.
+    pub(crate) fn open_up_to(&self, offset: usize, piece: &[u8], max: usize) -> Result<Bytes, Error> {
+        let opened = self.decrypt(offset, piece)?;
         let content = match opened.split_first() {
             Some((&PLAIN, content)) if content.len() <= max => Some(Bytes::from(opened).slice(1..)),
             Some((&ZSTD, frame)) => decompress(frame, max).map(Bytes::from),
             _ => None,
         };
-        content.ok_or_else(|| damaged(UNDECODABLE))
+        content.ok_or_else(|| Error::damaged(&self.name, UNDECODABLE))
+    }
+
+    /// The same with the limit of its kind.
+    pub(crate) fn open(&self, offset: usize, piece: &[u8]) -> Result<Bytes, Error> {
+        self.open_up_to(offset, piece, self.kind.content_bytes_max())
     }
 
     /// The same without an allocation, for a piece that must fill `content` exactly.

@@ -31,6 +31,11 @@ impl Draft {
         self.head.partial = None;
     }
 
+    /// Marks these backups as damaged.
+    pub(crate) fn mark(&mut self, is_damaged: impl Fn(&Backup) -> bool) {
+        self.head.backups.iter_mut().for_each(|backup| backup.is_damaged |= is_damaged(backup));
+    }
+
     /// Marks a backup as damaged if a check has found it so, and keeps later backups from using the packs at fault.
     pub fn note(&mut self, findings: &Findings) {
         let checked = self.head.backups.iter_mut().filter(|backup| backup.id == findings.backup);

@@ -7,20 +7,16 @@ use crate::format::Kind;
 use crate::format::index::{Entry, Place};
 use crate::format::keys::Hash;
 use crate::format::names::PackId;
+use crate::format::pack::Contents;
 use crate::format::seal::{OVERHEAD_BYTES, Sealer};
 use crate::repository::Repository;
-use bytes::BufMut;
 use std::collections::VecDeque;
-
-/// The most pieces in a pack. It limits the list of contents if they compress very well.
-const PIECES_MAX: usize = 32_768;
-const CONTENTS_ROW_BYTES: usize = 9;
 
 struct Pack {
     id: PackId,
     name: String,
     sealer: Sealer,
-    contents: Vec<u8>,
+    contents: Contents,
 }
 
 pub(super) struct Packer<'a> {
@@ -57,7 +53,7 @@ impl<'a> Packer<'a> {
             self.tuning.pack_bytes.min(self.progress.pack_bytes_max(self.uploaded_bytes, self.uploads.len()));
         let is_full = |pack: &mut Pack| {
             pack.sealer.offset() + content.len() + OVERHEAD_BYTES > bytes_max as usize
-                || pack.contents.len() == PIECES_MAX * CONTENTS_ROW_BYTES
+                || pack.contents.is_full()
         };
         if let Some(full) = self.open[slot].take_if(is_full) {
             self.upload(full).await?;
@@ -66,12 +62,15 @@ impl<'a> Packer<'a> {
             let id = PackId { job: self.order.job, number: self.next_number };
             self.next_number += 1;
             let name = self.order.series.object(kind, id);
-            Pack { id, sealer: Sealer::new(self.repository.key(), &name, kind), name, contents: Vec::new() }
+            Pack {
+                id,
+                sealer: Sealer::new(self.repository.key(), &name, kind),
+                name,
+                contents: Contents::default(),
+            }
         });
         let (offset, length) = (pack.sealer.offset() as u32, pack.sealer.push(content) as u32);
-        pack.contents.put_u8(place.level as u8);
-        pack.contents.put_u32_le(place.number);
-        pack.contents.put_u32_le(length);
+        pack.contents.push(place, length);
         Ok(Entry { pack: pack.id, offset, length, hash })
     }
 
@@ -102,10 +101,9 @@ impl<'a> Packer<'a> {
         error
     }
 
-    async fn upload(&mut self, mut pack: Pack) -> Result<(), Error> {
+    async fn upload(&mut self, pack: Pack) -> Result<(), Error> {
         self.wait_until(self.tuning.uploads.saturating_sub(1)).await?;
-        let contents_bytes = pack.sealer.push(&pack.contents) as u32;
-        let object = pack.sealer.finish(&contents_bytes.to_le_bytes());
+        let object = pack.contents.append_to(pack.sealer);
         self.uploads.push_back((object.len() as u64, self.repository.bucket.put(&pack.name, object)));
         self.sent.push(pack.name);
         Ok(())

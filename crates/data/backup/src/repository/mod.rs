@@ -278,7 +278,11 @@ impl Repository {
         Ok(listed.iter().filter_map(|found| Some(names::parse(&found.name)?.1)).collect())
     }
 
-    pub(crate) async fn head_of(&self, series: Series, job: JobId) -> Result<Head, Error> {
+    /// The head that a job has written.
+    ///
+    /// # Errors
+    /// It cannot be read, or has been collected.
+    pub async fn head_of(&self, series: Series, job: JobId) -> Result<Head, Error> {
         let is_own = |head: &Head| head.manifests().all(|manifest| manifest.number <= job.number);
         self.get(series, Kind::Head, job, |bytes| Head::decode(bytes).filter(is_own)).await
     }

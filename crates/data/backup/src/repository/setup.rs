@@ -66,6 +66,22 @@ impl Repository {
         Ok(true)
     }
 
+    /// Writes and reads a test object, under a name from these fresh `random` bytes.
+    ///
+    /// # Errors
+    /// One of those fails. Backups also work where nothing may be deleted, so the object may stay.
+    pub async fn try_writing(&self, random: [u8; 16]) -> Result<(), Error> {
+        let (name, content) = test_object(random);
+        self.bucket.put(&name, content.clone()).await?;
+        let read = self.bucket.get(&name, 0..64).await;
+        let _ = self.bucket.delete(&name).await;
+        if read? == content {
+            Ok(())
+        } else {
+            Err(Error::damaged(&name, "it differs from what was just written"))
+        }
+    }
+
     /// Creates a repository with the key `fresh`, and tries every kind of call. Also returns whether it is new: one that
     /// the key file opens is kept, and completed if it lacks `format` or a copy of its key. Both `fresh` and
     /// `random` must come from a secure random source.
@@ -113,9 +129,14 @@ fn matches(id: &[u8], key: &Key) -> Result<(), Error> {
     }
 }
 
+/// Like every object that is read, it has a zero byte, and so cannot be taken for a server's message.
+fn test_object(random: [u8; 16]) -> (String, Bytes) {
+    (format!("probes/{}", hex::encode(&random)), [&random[..], &[0]].concat().into())
+}
+
 /// Shows now, and not in the first collection, if a permission is missing or the store lists objects late.
 async fn probe(bucket: &Bucket, random: [u8; 16]) -> Result<(), Error> {
-    let (name, content) = (format!("probes/{}", hex::encode(&random)), Bytes::copy_from_slice(&random));
+    let (name, content) = test_object(random);
     bucket.put(&name, content.clone()).await?;
     let (read, listed) = (bucket.get(&name, 1..64).await, bucket.list("probes").await);
     let deleted = bucket.delete(&name).await;

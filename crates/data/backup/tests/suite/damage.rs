@@ -8,7 +8,7 @@ use quoin_backup::*;
 const NO_DATA: Sample = Sample { per_million: 0, seed: 0 };
 
 /// A backup whose pieces each have their own pack.
-fn scattered() -> (Rig, Model, Backup) {
+pub(crate) fn scattered() -> (Rig, Model, Backup) {
     let (mut rig, mut volume) = (Rig::new(), Model::new(4 * GIB + MIB, 16 * GIB));
     rig.tuning.pack_bytes = 1;
     volume.write([0, 1, PAGE, DIRECTORY], Fill::Text);
@@ -17,7 +17,7 @@ fn scattered() -> (Rig, Model, Backup) {
 }
 
 /// Which of the listed backups are marked as damaged.
-fn marks(rig: &mut Rig) -> Vec<bool> {
+pub(crate) fn marks(rig: &mut Rig) -> Vec<bool> {
     let listing = rig.run(async |repository| repository.backups(SERIES).await).unwrap();
     listing.backups.iter().map(|backup| backup.is_damaged).collect()
 }

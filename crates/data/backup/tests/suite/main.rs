@@ -7,6 +7,7 @@ mod key_files;
 mod model;
 mod parts;
 mod races;
+mod read_back;
 mod reading;
 mod repository;
 mod restoring;

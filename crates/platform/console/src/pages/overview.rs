@@ -15,6 +15,7 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
         usage::of_all(visit)
     );
     let mut sections = Vec::from_iter(problems::of_cluster(status));
+    sections.extend(problems::notes(status));
     sections.push(Section::new("", [figures(status)]));
     sections.extend(
         activity::repairs(status)

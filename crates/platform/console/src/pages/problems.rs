@@ -13,6 +13,16 @@ pub(super) fn of_cluster(status: &ClusterStatus) -> Option<Section> {
     section(first_few(&status.causes, problem))
 }
 
+/// What is worth knowing, but needs no attention.
+pub(super) fn notes(status: &ClusterStatus) -> Option<Section> {
+    let plain = |note: &Cause| {
+        let shown = problem(note);
+        Problem { headline: Prose::new(Mood::Plain, shown.headline.text), ..shown }
+    };
+    (!status.notes.is_empty())
+        .then(|| Section::new("Notes", [Part::Problems(first_few(&status.notes, plain))]))
+}
+
 pub(super) fn of_volume(status: &ClusterStatus, volume: &Volume) -> Option<Section> {
     let groups = Group::all_of(volume);
     let has_copy_on = |node: u64| groups.iter().any(|group| group.node == node);

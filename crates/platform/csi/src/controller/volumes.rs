@@ -9,6 +9,7 @@ use crate::v1::*;
 use crate::{Access, Claim, DELETED_LABEL, Deadline, HoldHandle, READAHEAD_LABEL, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::{Labels, rules};
+use quoin_restore::returning::PROVISIONED_LABEL;
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::IoLimits;
 use std::sync::Arc;
@@ -87,6 +88,9 @@ fn wanted(request: &CreateVolumeRequest, parameters: &Parameters) -> Result<api:
     check_sharing(&accesses, shared)?;
     check_topology(request)?;
     let mut labels = names::labels(&request.parameters);
+    if !labels.is_empty() {
+        labels.insert(PROVISIONED_LABEL.to_owned(), (quoin_os::clock::unix_ms() / 1000).to_string());
+    }
     labels.extend(parameters.readahead.map(|size| (READAHEAD_LABEL.to_owned(), size.to_string())));
     // The defaults are spelled out, because a clone would otherwise get the settings of its source.
     Ok(api::CreateVolumeRequest {

@@ -85,21 +85,28 @@ impl History {
     }
 }
 
-/// Records the events that are due for a page of claims. `problems` is filled once in a round.
+/// Records the events that are due for a page of claims. `problems` is filled once in a round, with `None` if the
+/// managers do not answer.
 pub(super) async fn report(
     operator: &Operator<'_>,
     claims: &mut [Claim<'_>],
-    problems: &mut Option<Problems>,
+    problems: &mut Option<Option<Problems>>,
 ) {
     if problems.is_none() && !claims.is_empty() {
         *problems = Some(read(operator).await);
     }
+    let Some(Some(problems)) = problems else { return };
     let mut counts = BTreeMap::<Condition, usize>::new();
     let now = clock::now();
     for claim in claims {
-        let Some(found) = problems.as_ref().and_then(|all| all.get(&claim.volume.to_string())) else {
-            continue;
-        };
+        let found = problems.get(&claim.volume.to_string());
+        // Recording the claim asks for the volume itself, which may only have lost its labels.
+        if std::mem::replace(&mut claim.known.is_listed, found.is_some()) != found.is_some()
+            && (found.is_none() || claim.known.is_missing)
+        {
+            claim.known.recorded = None;
+        }
+        let Some(found) = found else { continue };
         let (condition, cause) = Condition::of(found);
         let count = counts.entry(condition).or_default();
         let history = &mut claim.known.health;
@@ -114,12 +121,12 @@ pub(super) async fn report(
     }
 }
 
-async fn read(operator: &Operator<'_>) -> Problems {
-    let all = operator.storage.health().await.unwrap_or_else(|status| {
+async fn read(operator: &Operator<'_>) -> Option<Problems> {
+    let failed = |status| {
         operator.metrics.failed(BOUND_CLAIMS, "read the health of volumes", &Error::Managers(status));
-        Vec::new()
-    });
-    all.into_iter().map(|health| (health.volume_id, health.health_statuses)).collect()
+    };
+    let all = operator.storage.health().await.map_err(failed).ok()?;
+    Some(all.into_iter().map(|health| (health.volume_id, health.health_statuses)).collect())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! Claims cannot be listed by their annotations, so each round goes through all of them, page by page. What is
 //! remembered between rounds only saves requests and repeated events; a new operator finds it all out again.
 
+mod default_class;
 mod growth;
 mod health;
 mod policies;
@@ -28,6 +29,10 @@ use wishes::Wishes;
 /// The pause grows with the number of claims, so that a large cluster costs no more than a small one.
 const PAUSE_PER_CLAIM: Duration = Duration::from_millis(10);
 const PAGE_CLAIMS: u32 = 200;
+const MISSING: &str = "The claim's volume does not exist, so no pod can use it. Quoin has deleted nothing in Kubernetes. If the \
+                       volume was deleted lately, `quoin volume undelete` brings it back. If the managers have lost their \
+                       state, `quoin manager rebuild` reads it from the disks. Otherwise restore it from a backup: see \
+                       docs/kubernetes/backups.md";
 
 /// What is remembered about a claim.
 #[derive(Default)]
@@ -43,6 +48,10 @@ struct Known {
     /// The last warning of each kind.
     warned: BTreeMap<&'static str, (String, Moment)>,
     health: health::History,
+    /// Whether its volume was in the managers' last list.
+    is_listed: bool,
+    /// Whether they have said that it does not exist.
+    is_missing: bool,
     /// The last round that has listed it.
     round: u64,
 }
@@ -65,6 +74,8 @@ struct Rounds {
     classes: Vec<StorageClass>,
     only_site: Option<String>,
     policies: Option<Vec<String>>,
+    /// When the default classes were last reported.
+    warned_of_defaults: Option<Moment>,
 }
 
 /// Never returns.
@@ -86,7 +97,8 @@ impl Rounds {
         self.classes = kubernetes.retry(async || kubernetes.global().list(&cached).await).await?.items;
         self.only_site = record::only_site(&self.classes);
         let mut params = ListParams::default().limit(PAGE_CLAIMS);
-        let mut problems = None;
+        default_class::check(operator, &self.classes, &mut self.warned_of_defaults).await;
+        let (mut problems, mut missing) = (None, Vec::new());
         loop {
             let page = kubernetes.retry(async || kubernetes.all_claims().list(&params).await).await?;
             let mut claims = Vec::new();
@@ -98,6 +110,11 @@ impl Rounds {
             }
             health::report(operator, &mut claims, &mut problems).await;
             let tended = self.tend(operator, &mut claims).await;
+            let lacking = claims.iter().filter(|claim| claim.known.is_missing).map(|claim| claim.object);
+            missing.extend(
+                lacking
+                    .map(|claim| format!("{}/{}", claim.namespace().unwrap_or_default(), claim.name_any())),
+            );
             self.known.extend(
                 claims.into_iter().map(|claim| (claim.object.uid().unwrap_or_default(), claim.known)),
             );
@@ -108,6 +125,11 @@ impl Rounds {
             }
         }
         self.known.retain(|_, known| known.round == self.number);
+        let had_some = operator.metrics.claims_without_volumes.set(missing.len() as i64) > 0;
+        // The leader only keeps this in memory. A new operator does not know what the last one has told it.
+        if had_some || !missing.is_empty() || self.number == 1 {
+            operator.storage.report_missing(&missing).await?;
+        }
         Ok(())
     }
 
@@ -163,7 +185,9 @@ impl Rounds {
             if let Err(error) = record::apply(operator, claim, terms).await {
                 claim.report(operator, record::FAILED, "record the claim for its backups", error).await?;
             }
-            if let Err(error) = policies::apply(operator, claim, &mut self.policies).await {
+            if claim.known.is_missing {
+                claim.warn(operator, "VolumeMissing", MISSING.to_owned()).await;
+            } else if let Err(error) = policies::apply(operator, claim, &mut self.policies).await {
                 claim.report(operator, policies::FAILED, "apply the claim's policies", error).await?;
             }
         }

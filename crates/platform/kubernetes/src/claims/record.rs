@@ -9,7 +9,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kube::{Resource, ResourceExt};
 use quoin_cluster::Labels;
 use quoin_csi::controller::site_of_class;
-use quoin_csi::returning::{Origin, RETURNS_LABEL, SITE_LABEL};
+use quoin_csi::returning::{Origin, RETURNS_LABEL, SITE_LABEL, UNBOUND_LABEL};
 use quoin_csi::{ClaimRecord, DRIVER};
 use quoin_os::clock;
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ pub(super) struct Terms {
     returns: Option<bool>,
 }
 
-fn site_of(class: &StorageClass) -> Option<&str> {
+pub(super) fn site_of(class: &StorageClass) -> Option<&str> {
     site_of_class(class.parameters.as_ref().filter(|_| class.provisioner == DRIVER)?)
 }
 
@@ -61,6 +61,7 @@ impl Terms {
             (SITE_LABEL, self.site.clone(), is_inherited),
             (RETURNS_LABEL, returns, is_inherited || self.returns.is_some()),
             (Origin::LABEL, None, true),
+            (UNBOUND_LABEL, None, true),
         ] {
             match value {
                 Some(value) if labels.get(key) != Some(&value) => set.extend([(key.to_owned(), value)]),
@@ -78,7 +79,9 @@ pub(super) async fn apply(operator: &Operator<'_>, claim: &mut Claim<'_>, terms:
     if claim.known.recorded.as_ref().is_some_and(|(recorded, at)| *recorded == terms && is_fresh(*at)) {
         return Ok(());
     }
-    if let Some(labels) = operator.storage.labels(claim.volume).await? {
+    let labels = operator.storage.labels(claim.volume).await?;
+    claim.known.is_missing = labels.is_none();
+    if let Some(labels) = labels {
         let name = claim.object.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
         let volume = persistent_volume(operator, name.unwrap_or_default()).await?;
         let mut record = record(claim.object, volume, terms.attributes_class.clone());

@@ -303,3 +303,52 @@ async fn claims_hear_of_trouble_a_few_at_a_time_and_of_a_recovery_only_if_it_is_
         assert!(round.iter().filter(|request| request.starts_with("POST events")).count() <= 21);
     }
 }
+
+#[tokio::test]
+async fn a_claim_whose_volume_is_missing_is_reported_until_that_is_back_and_nothing_is_deleted() {
+    let world = world().await;
+    (10..13).for_each(|volume| claim(&world, volume, &json!({})));
+    let list = |volumes: &[u64]| {
+        world.managers.health.replace(volumes.iter().map(|volume| health(*volume, &[])).collect());
+        world.managers.gone.replace((10..13).filter(|volume| !volumes.contains(volume)).collect());
+    };
+    let reported = |claims: &[&str]| *world.managers.missing.borrow() == claims;
+    list(&[10, 11]);
+    let script = async {
+        world.until("one that was missing from the start", || reported(&["app/c12"])).await;
+        list(&[10]);
+        world.until("one that has vanished", || reported(&["app/c11", "app/c12"])).await;
+        assert_eq!(world.metric("quoin_claims_without_volumes"), 2);
+        list(&[10, 11, 12]);
+        world.until("their return", || reported(&[])).await;
+        assert_eq!(world.metric("quoin_claims_without_volumes"), 0);
+    };
+    world.operating(script).await;
+    assert_eq!(
+        ["c10", "c11", "c12"].map(|claim| world.event(claim, "VolumeMissing").is_some()),
+        [false, true, true]
+    );
+    assert_eq!(world.requests("DELETE"), 0);
+}
+
+#[tokio::test]
+async fn a_returning_class_hears_of_another_default_class() {
+    let world = world().await;
+    let default = json!({ "annotations": { "storageclass.kubernetes.io/is-default-class": "true" } });
+    let parameters = json!({ "restoreFrom": "offsite", "site": "production" });
+    world.apply(
+        "storageclasses/returning",
+        json!({ "metadata": default, "provisioner": DRIVER, "parameters": parameters }),
+    );
+    let script = async {
+        rounds(&world, &[]).await;
+        assert_eq!(world.event("returning", "AnotherDefaultClass"), None);
+        world.apply(
+            "storageclasses/local-path",
+            json!({ "metadata": default, "provisioner": "rancher.io/local-path" }),
+        );
+        world.until_event("returning", "AnotherDefaultClass").await;
+    };
+    world.operating(script).await;
+    assert!(world.event("returning", "AnotherDefaultClass").unwrap().contains("local-path"));
+}

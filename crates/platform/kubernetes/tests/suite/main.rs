@@ -8,5 +8,6 @@ mod local_volumes;
 mod node_labels;
 mod restraint;
 mod returning;
+mod rollouts;
 mod support;
 mod waiting_claims;

@@ -1,13 +1,16 @@
 //! Chooses the backup for a returning claim, by the rules of `quoin backup restore --all` without any of its flags.
 
-use super::{Claim, SITE_LABEL};
+use super::deleted::Life;
+use super::labels::born_label;
+use super::{Claim, Deleted, RETURNS_LABEL, SITE_LABEL, Unbound};
 use crate::all::{Candidate, Wish, backup_for, candidates, instants, survivors};
 use crate::fallback::Passes;
 use crate::listing::describe;
 use crate::{Obstacle, Question};
 use quoin_api::v1::Volume;
 use quoin_backup::{Backup, Series};
-use quoin_mover::{Listed, latest};
+use quoin_cluster::rules::DELETED_LABEL;
+use quoin_mover::{Listed, latest, newest};
 
 /// The series that have had a claim's name, and those that may be in a group with them.
 #[derive(Debug)]
@@ -32,12 +35,26 @@ pub struct Chosen<'a> {
     pub warnings: Vec<String>,
 }
 
+impl Chosen<'_> {
+    /// The label by which the new volume inherits its age.
+    pub fn born_label(&self) -> (String, String) {
+        born_label(self.backup.about.created_unix_ms, &self.backup.about.volume.labels)
+    }
+}
+
 pub(super) fn all_of(listed: &Listed) -> impl DoubleEndedIterator<Item = &Backup> {
     listed.backups.iter().chain(&listed.unconfirmed)
 }
 
 fn is_of(claim: &Claim, listed: &Listed) -> bool {
-    all_of(listed).next_back().is_some_and(|last| claim.may_own(&last.about.volume.labels))
+    let labels = all_of(listed).next_back().map(|last| &last.about.volume.labels);
+    labels.is_some_and(|labels| claim.may_own(labels) && Unbound::read(labels).is_none())
+}
+
+/// Whether its newest sound backup was made in the bin. It then has all that was ever written, and has left its group.
+fn has_ended(listed: &Listed) -> bool {
+    let deleted = newest(&listed.backups).and_then(|last| last.about.volume.labels.get(DELETED_LABEL));
+    deleted.is_some_and(|handle| *handle == listed.series.to_string())
 }
 
 fn is_grouped(listed: &Listed) -> bool {
@@ -75,10 +92,33 @@ impl Backups {
         Ok((!own.is_empty()).then(|| Self { listed, passes: Passes::default() }))
     }
 
-    /// When the claim's newest backup was taken.
-    pub(super) fn last_unix_ms(&self, claim: &Claim) -> u64 {
-        let backups = self.listed.iter().filter(|one| is_of(claim, one)).flat_map(all_of);
-        backups.map(|backup| backup.about.created_unix_ms).max().unwrap_or(0)
+    /// Returns whether a series is of a later life than `deleted`. If so, [`Backups::choose`] takes no earlier one.
+    ///
+    /// # Errors
+    /// That is not known.
+    pub(super) fn keep_later(&mut self, claim: &Claim, deleted: Deleted<'_>) -> Result<bool, Question> {
+        let all = candidates(&self.listed, &[]);
+        let family = Vec::from_iter(all.into_iter().filter(|one| is_of(claim, one.listed)));
+        let (mut later, current) = (Vec::new(), survivors(&family));
+        for one in &family {
+            let series = one.listed.series;
+            match is_later(one, deleted) {
+                Some(is_later) => later.extend(is_later.then_some(series)),
+                None if current.iter().all(|other| other.listed.series != series) => {}
+                None => {
+                    let name = &deleted.volume.name;
+                    let message = format!(
+                        "both the deleted volume {name} and series {} may have the claim's data",
+                        describe(one.contender)
+                    );
+                    let command = by_hand(claim, one.contender.name(), series);
+                    return Err(Question::new(Obstacle::Ambiguous, message)
+                        .hint(format!("for the series, {command}; {}", deleted.choices())));
+                }
+            }
+        }
+        self.listed.retain(|one| !is_of(claim, one) || later.contains(&one.series));
+        Ok(!later.is_empty())
     }
 
     /// Whether [`Backups::choose`] depends on what other claims have got.
@@ -94,7 +134,7 @@ impl Backups {
         let mut all = candidates(&self.listed, restored);
         let one = current(claim, &all)?;
         let (series, wish, mut warnings) = (one.listed.series, Wish::default(), Vec::new());
-        all.retain(|other| other.listed.series.cluster == series.cluster);
+        all.retain(|other| other.listed.series.cluster == series.cluster && !has_ended(other.listed));
         let instants = instants(&all, &wish, &mut warnings);
         let backup = backup_for(&one, &instants, &wish)
             .map_err(|question| question.hint(by_hand(claim, one.contender.name(), series)))?;
@@ -116,6 +156,25 @@ impl Backups {
     /// Leaves out a backup that lacks objects from now on. Returns `false` if too many have been left out.
     pub fn pass_over(&mut self, series: Series, backup: quoin_backup::JobId) -> bool {
         self.passes.mark(&mut self.listed, &[(series, backup)])
+    }
+}
+
+/// Whether a series is of a later life than a deleted volume. `None` if that is not known.
+fn is_later(one: &Candidate<'_>, deleted: Deleted<'_>) -> Option<bool> {
+    let (series, unix_ms) = (one.listed.series, one.contender.last.about.created_unix_ms);
+    if series.cluster.0[..] == deleted.volume.cluster_id[..] {
+        let life = Life::new(series.volume.0, &one.volume().labels, unix_ms);
+        return if series.volume.0 == deleted.volume.id {
+            Some(false)
+        } else {
+            life.is_after(deleted.life())
+        };
+    }
+    match deleted.volume.ancestors.iter().find(|ancestor| ancestor.series == series.to_string()) {
+        Some(ancestor) if unix_ms <= ancestor.until_unix_ms => Some(false),
+        _ if unix_ms > deleted.unix_ms => Some(true),
+        // A claim that returns has been through this choice. Another may have started empty when its cluster was rebuilt.
+        _ => deleted.volume.labels.contains_key(RETURNS_LABEL).then_some(false),
     }
 }
 

@@ -1,13 +1,51 @@
 //! The labels and snapshots through which the CSI controller, the operator and a later cluster know a returning claim.
 
-use quoin_cluster::Labels;
+use quoin_cluster::claims::{BORN_LABEL, CLAIM_LABEL, UNBOUND_LABEL, born_unix_ms};
+use quoin_cluster::{Labels, rules};
 use quoin_diagnosis::states::count;
 
 /// The label with the site of a claim's cluster. Backups carry it, so it must stay readable for as long as they are.
 pub const SITE_LABEL: &str = "csi.quoin.io/site";
-/// The label of a volume that gets a last snapshot when its claim is deleted.
-pub const RETURNS_LABEL: &str = "csi.quoin.io/returns";
+/// The label with the time at which a claim's volume was created, in Unix seconds. A life may be over before the operator has
+/// recorded its claim.
+pub const PROVISIONED_LABEL: &str = "csi.quoin.io/provisioned";
 const DELETION_PREFIX: &str = "deleted-";
+
+/// Why a volume has a claim's labels, although no claim is bound to it. It is no life of that claim.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unbound {
+    /// It was restored beside the claim's own volume.
+    Copy,
+    /// It was restored for the claim, which must wait for it.
+    Awaited,
+}
+
+impl Unbound {
+    const fn value(self) -> &'static str {
+        match self {
+            Self::Copy => "copy",
+            Self::Awaited => "awaited",
+        }
+    }
+
+    /// The label for a volume that is restored from a backup with these labels, if they name a claim.
+    pub fn label(self, inherited: &Labels) -> Option<(String, String)> {
+        let has_room = inherited.len() + 1 < rules::LABELS_MAX;
+        (inherited.contains_key(CLAIM_LABEL) && has_room)
+            .then(|| (UNBOUND_LABEL.to_owned(), self.value().to_owned()))
+    }
+
+    pub(super) fn read(labels: &Labels) -> Option<Self> {
+        [Self::Copy, Self::Awaited]
+            .into_iter()
+            .find(|one| labels.get(UNBOUND_LABEL).is_some_and(|value| value == one.value()))
+    }
+}
+
+/// The label by which a returned volume inherits its age. `unix_ms` is when its data is known to have existed.
+pub(super) fn born_label(unix_ms: u64, former: &Labels) -> (String, String) {
+    (BORN_LABEL.to_owned(), born_unix_ms(unix_ms, former).to_string())
+}
 
 /// The name of the snapshot that is taken when a claim is deleted at this time.
 pub fn deletion_snapshot_name(unix_ms: u64) -> String {
@@ -28,7 +66,7 @@ pub fn is_deletion_snapshot(name: &str) -> bool {
 pub enum Origin {
     /// This repository had no backup of it.
     Nothing { repository: String },
-    /// The snapshot with this CSI handle, which was taken at this time, when the former claim was deleted.
+    /// The claim that was deleted at this time. `handle` is that of its last snapshot, or empty.
     Deleted { handle: String, unix_ms: u64 },
     /// The backup with this name and time. `passed_over` is the name of a newer one, or empty.
     Backup { repository: String, name: String, unix_ms: u64, passed_over: String },

@@ -4,22 +4,24 @@
 //! repository, and [`Backups`] chooses among what it has found. Each [`Question`] means that the claim waits.
 
 mod backups;
+mod deleted;
 mod labels;
 mod race;
 
 pub use backups::{Backups, Chosen};
-pub use labels::{Origin, RETURNS_LABEL, SITE_LABEL, deletion_snapshot_name, is_deletion_snapshot};
+pub use deleted::{Deleted, deleted_volume};
+pub use labels::{
+    Origin, PROVISIONED_LABEL, SITE_LABEL, Unbound, deletion_snapshot_name, is_deletion_snapshot,
+};
+pub use quoin_cluster::claims::{RETURNS_LABEL, UNBOUND_LABEL};
 pub use race::Race;
 
 use crate::claim_record::VOLUME_MODE;
-use crate::{CLAIM_LABEL, ClaimRecord, NAMESPACE_LABEL, Obstacle, Question};
-use quoin_api::v1::{Snapshot, SnapshotState, Volume, VolumeState};
-use quoin_cluster::{Labels, rules};
+use crate::{CLAIM_LABEL, NAMESPACE_LABEL, Obstacle, Question};
+use quoin_cluster::Labels;
 use quoin_mover::Listed;
 use quoin_mover::current::is_unreadable;
 
-/// For so long, the snapshot of a deleted claim is used without a look at the repository.
-const FRESH_MS: u64 = 24 * 3600 * 1000;
 /// So many listings in a row must lack a claim before it starts empty.
 const LISTINGS_FOR_NOTHING: u32 = 2;
 
@@ -75,65 +77,6 @@ impl Claim {
     }
 }
 
-/// The snapshot that was taken when a claim was deleted.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Deleted<'a> {
-    /// The claim's volume, which is retained for it.
-    pub volume: &'a Volume,
-    /// The snapshot.
-    pub snapshot: &'a Snapshot,
-}
-
-impl<'a> Deleted<'a> {
-    /// `None` unless the volume is deleted, and still has that snapshot.
-    pub fn of(volume: &'a Volume) -> Option<Self> {
-        let is_usable = |one: &&Snapshot| one.state() == SnapshotState::Ready && !one.hidden;
-        let snapshot =
-            volume.snapshots.iter().filter(is_usable).rfind(|one| is_deletion_snapshot(&one.name))?;
-        volume.retained.then_some(Self { volume, snapshot })
-    }
-
-    /// An older one is only left because somebody has kept it, and the claim may have had other volumes since.
-    pub fn is_fresh(self, unix_ms: u64) -> bool {
-        unix_ms.saturating_sub(self.snapshot.created_unix_ms) < FRESH_MS
-    }
-}
-
-/// The last snapshot of a deleted claim with this name, among `volumes`, which include the retained ones.
-///
-/// # Errors
-/// The claim's former volume or a standby of it is here, which is newer than any snapshot or backup.
-pub fn deleted_volume<'a>(claim: &Claim, volumes: &'a [Volume]) -> Result<Option<Deleted<'a>>, Question> {
-    let is_own = |volume: &&Volume| {
-        claim.may_own(&volume.labels)
-            && volume.state() != VolumeState::Deleting
-            && !volume.labels.contains_key(rules::TEMPORARY_LABEL)
-    };
-    let own = || volumes.iter().filter(is_own);
-    let deleted = own().filter_map(Deleted::of).max_by_key(|one| one.snapshot.id);
-    // A restored copy inherits the claim's record from the claim's own volume, which is older.
-    let created = |volume: &Volume| ClaimRecord::read(&volume.labels).map(|record| record.created);
-    let is_copy = |volume: &Volume| {
-        deleted.is_some_and(|Deleted { volume: original, .. }| {
-            original.id < volume.id && created(original).is_some() && created(original) == created(volume)
-        })
-    };
-    match own().find(|volume| !volume.retained && (volume.standby.is_some() || !is_copy(volume))) {
-        Some(Volume { name, standby: Some(_), .. }) => {
-            Err(Question::new(Obstacle::Other, format!("standby {name} follows the last claim of this name"))
-                .hint(format!("run `quoin standby promote {name} --manifests`, and apply what it prints")))
-        }
-        Some(Volume { name, .. }) => {
-            Err(Question::new(Obstacle::Other, format!("volume {name} of the last claim of this name still exists"))
-                .hint(format!(
-                    "if Kubernetes is deleting it, wait; otherwise delete its Released PersistentVolume, and apply what \
-                     `quoin csi manifest {name}` prints"
-                )))
-        }
-        None => deleted.map(|one| claim.check_mode(&one.volume.labels).map(|()| one)).transpose(),
-    }
-}
-
 /// What is known about a claim from the listings that began after it was asked for.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Search {
@@ -147,7 +90,7 @@ pub enum Finding<'a> {
     Unsure,
     /// The claim has no backup, and starts empty.
     Nothing,
-    /// It has no backup that is newer than this snapshot.
+    /// It has no backup of a later life than this.
     Deleted(Deleted<'a>),
     /// It has backups.
     Backups(Backups),
@@ -182,8 +125,13 @@ impl Search {
                  `quoin backup delete {flags}`"
             )));
         }
-        let taken = deleted.map(|one| one.snapshot.created_unix_ms);
-        match Backups::find(claim, listed)?.filter(|found| Some(found.last_unix_ms(claim)) > taken) {
+        let mut found = Backups::find(claim, listed)?;
+        if let Some((backups, deleted)) = found.as_mut().zip(deleted)
+            && !backups.keep_later(claim, deleted)?
+        {
+            found = None;
+        }
+        match found {
             Some(found) => Ok(Finding::Backups(found)),
             None if listings_without < LISTINGS_FOR_NOTHING => {
                 self.listings_without = listings_without;
@@ -194,5 +142,7 @@ impl Search {
     }
 }
 
+#[cfg(test)]
+mod model;
 #[cfg(test)]
 mod tests;

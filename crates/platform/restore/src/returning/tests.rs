@@ -1,13 +1,15 @@
 use super::*;
 use crate::all::restored_from;
 use crate::all::tests::{claimed, series};
-use quoin_api::v1::{Ancestor, Standby};
+use quoin_api::v1::{Ancestor, Bin, Snapshot, SnapshotState, Standby, Volume};
 use quoin_backup::{NoticeId, Series};
+use quoin_cluster::claims::FOLLOWED_LABEL;
+use quoin_cluster::rules;
 use quoin_types::ClusterId;
 
 const DAY: u64 = 24 * 3600 * 1000;
 
-fn claim(name: &str) -> Claim {
+pub(super) fn claim(name: &str) -> Claim {
     let [namespace, name, repository, site] = ["shop", name, "offsite", "production"].map(str::to_owned);
     Claim { namespace, name, is_block: true, repository, site }
 }
@@ -40,7 +42,11 @@ fn continuing(mut listed: Listed, former: &Listed) -> Listed {
 
 fn volume(id: u64) -> Volume {
     let labels = db(id, &[1]).backups.remove(0).about.volume.labels;
-    Volume { id, name: format!("v{id}"), labels, ..Volume::default() }
+    Volume { id, name: format!("v{id}"), labels, cluster_id: vec![1; 16], ..Volume::default() }
+}
+
+fn in_bin(id: u64, deleted_unix_ms: u64) -> Volume {
+    Volume { retained: true, bin: Some(Bin { deleted_unix_ms, ..Bin::default() }), ..volume(id) }
 }
 
 fn deleted(id: u64, unix_ms: u64) -> Volume {
@@ -196,7 +202,11 @@ fn what_is_still_here_is_newer_than_any_backup() {
 
     let copy = Volume { id: 2, ..volume(1) };
     assert_eq!(outcome(&listed, &[deleted(1, 20), copy]).unwrap(), "snapshot of v1");
-    assert_eq!(outcome(&listed, &[deleted(1, 30), deleted(2, 20)]).unwrap(), "snapshot of v1");
+    assert_eq!(
+        outcome(&listed, &[deleted(1, 30), deleted(2, 20)]).unwrap(),
+        "snapshot of v2",
+        "v1 has outlasted its claim"
+    );
     let mut drill = volume(3);
     drill.labels.insert(rules::TEMPORARY_LABEL.to_owned(), "true".to_owned());
     let mut only_retained = deleted(2, 20);
@@ -208,9 +218,45 @@ fn what_is_still_here_is_newer_than_any_backup() {
 fn a_snapshot_that_was_kept_for_long_gives_way_to_a_newer_backup() {
     let volumes = [deleted(1, 20)];
     let kept = deleted_volume(&claim("db"), &volumes).unwrap().unwrap();
-    assert_eq!([20, 19 + DAY, 20 + DAY].map(|now| kept.is_fresh(now)), [true, true, false]);
+    assert_eq!([20, 19 + DAY, 20 + DAY].map(|now| kept.is_certainly_last(now)), [true, true, false]);
     assert_eq!(outcome(&[], &volumes).unwrap(), "snapshot of v1");
     assert_eq!(outcome(&[db(2, &[30])], &volumes).unwrap(), "v2@30");
+}
+
+#[test]
+fn a_recent_deletion_gives_way_to_a_later_life_of_any_class() {
+    assert_eq!(outcome(&[db(2, &[25])], &[deleted(1, 20), in_bin(2, 30)]).unwrap(), "snapshot of v2");
+    let mut followed = [deleted(1, 20)];
+    followed[0].labels.insert(FOLLOWED_LABEL.to_owned(), "true".to_owned());
+    assert!(!deleted_volume(&claim("db"), &followed).unwrap().unwrap().is_certainly_last(21));
+    assert_eq!(outcome(&[db(1, &[10]), db(2, &[25])], &followed).unwrap(), "v2@25");
+}
+
+#[test]
+fn a_claim_of_another_class_returns_from_the_bin_unless_it_may_have_started_empty_by_mistake() {
+    assert_eq!(outcome(&[db(1, &[10])], &[in_bin(1, 20)]).unwrap(), "snapshot of v1");
+    let rebuilt = Volume { cluster_id: vec![2; 16], ..in_bin(2, 20) };
+    assert_waits(
+        &[db(1, &[10])],
+        &[rebuilt],
+        &["both the deleted volume v2", "--choose", "volume delete v2 --now", "undelete"],
+    );
+}
+
+#[test]
+fn a_last_backup_wins_over_the_instant_of_its_group_and_binds_no_other_member() {
+    const BOTH: &[u64] = &[1, 2];
+    let mut listed = [backed_up("db", 1, &[(10, BOTH), (15, &[])]), backed_up("log", 2, &[(10, BOTH)])];
+    let handle = listed[0].series.to_string();
+    listed[0].backups[1].about.volume.labels.insert(rules::DELETED_LABEL.to_owned(), handle);
+    assert_eq!(outcome(&listed, &[]).unwrap(), "v1@15");
+    let mut labels = claim("db").labels();
+    labels.extend([restored_from(listed[0].series, &listed[0].backups[1])]);
+    let returned = [Volume { name: "new".to_owned(), labels, ..Volume::default() }];
+    assert_eq!(
+        in_words(&backups_of(&claim("log"), &listed).choose(&claim("log"), &returned).unwrap()),
+        "v2@10"
+    );
 }
 
 #[test]

@@ -97,6 +97,9 @@ quoin policy set hourly --every 1h --keep last=24,daily=7
 # Take snapshots of a volume on a schedule
 quoin volume set db --policy hourly
 
+# Take its snapshots now, and wait for them
+quoin policy run hourly
+
 # Show a schedule and its volumes
 quoin policy show hourly
 
@@ -165,3 +168,6 @@ quoin login alice.token
 
 # List who can get in
 quoin identity list
+
+# You watch the cluster in another way, and need no alerts
+quoin dismiss alerts

@@ -46,6 +46,12 @@ quoin drill
 # Also kill, freeze and cut off one machine at a time
 quoin drill --faults quoin-faults-ssh
 
+# Back up all volumes to S3 every night
+quoin backup setup s3://example-backups/quoin --region eu-central-1 --credentials-file aws.credentials
+
+# The same to a directory on a file server
+quoin backup setup /mnt/nas/quoin
+
 # See whether alerts from this machine reach you
 quoin alerts test
 

@@ -32,6 +32,8 @@ pub(super) struct Memory {
     pub(super) cluster: Book,
     /// About this machine's disks, and whether it reaches the managers.
     pub(super) own: Book,
+    /// Whether this machine has failed to deliver an alert, and nobody has delivered it since.
+    pub(super) has_failed: bool,
 }
 
 impl Memory {

@@ -16,7 +16,7 @@ use crate::{identity, installed};
 use clap::Args;
 use futures_util::future::join_all;
 use quoin_alerts::{Ledger, Message, Problem, Rank, Turn, Watch};
-use quoin_api::v1::{CheckSharingRequest, ClaimAlertsRequest, ClusterStatus};
+use quoin_api::v1::{CheckSharingRequest, ClaimAlertsRequest, ClusterStatus, ReportAlertsRequest};
 use quoin_os::clock;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -39,7 +39,12 @@ pub(crate) struct RunArgs {
 
 pub(super) async fn run(args: &RunArgs, common: &ClientArgs) -> Result<Report, Failure> {
     let settings = Settings::load(args.settings.config.as_deref())?;
-    let Some(delivery) = Delivery::of(&settings) else { return Ok(report(&[])) };
+    let Some(delivery) = Delivery::of(&settings) else {
+        if let Some(client) = connect(common) {
+            tell_managers(&client, "has neither a mail server nor a command for them").await;
+        }
+        return Ok(report(&[]));
+    };
     let files = Files::open(args.state_dir.as_deref())?;
     let Some(client) = connect(common) else {
         files.clear();
@@ -53,8 +58,19 @@ pub(super) async fn run(args: &RunArgs, common: &ClientArgs) -> Result<Report, F
         Round { client: &client, delivery, delay: settings.delay, sender: machine(), results: Vec::new() };
     let trouble = round.watch_cluster(&mut memory.cluster).await.err();
     round.watch_machine(&mut memory.own, trouble).await;
+    memory.has_failed &= memory.cluster.ledger.has_unsent() || memory.own.ledger.has_unsent();
+    memory.has_failed |= round.results.iter().any(Result::is_err);
     files.save(&memory)?;
+    tell_managers(&client, if memory.has_failed { "has failed to deliver the last one" } else { "" }).await;
     Ok(report(&round.results.into_iter().collect::<Result<Vec<_>, _>>()?))
+}
+
+/// Says why this machine cannot send alerts, if it cannot. That only decides about a note, so nothing is repeated.
+async fn tell_managers(client: &Result<Client, Failure>, trouble: &str) {
+    if let Ok(client) = client {
+        let request = ReportAlertsRequest { machine: machine(), trouble: trouble.to_owned() };
+        let _ = timeout(CLAIM_WITHIN, client.ask(Cluster::report_alerts, request)).await;
+    }
 }
 
 fn report(sent: &[Message]) -> Report {

@@ -13,6 +13,7 @@ mod options;
 mod permanent;
 mod publication;
 mod publish;
+mod source;
 pub(super) mod temporary;
 mod umount;
 mod unit;

@@ -1,8 +1,9 @@
 //! `quoin mount`: attaches a volume unless it is attached, makes a filesystem if it is empty, and mounts it. A
-//! snapshot is mounted through a temporary clone.
+//! snapshot or backup is mounted through a temporary clone.
 
 use super::options::DiskArgs;
 use super::publication::{WAIT_DEFAULT, keep_trying};
+use super::source::BackupArgs;
 use super::temporary::{self, ManagerArgs};
 use super::{background, devices, error, permanent};
 use crate::command::volume::lookup;
@@ -28,8 +29,8 @@ pub(crate) struct MountArgs {
     /// The output format, also for errors
     #[arg(long, value_enum, default_value_t)]
     pub(crate) output: Output,
-    /// The volume's name, or VOLUME@SNAPSHOT to mount a snapshot read-only
-    #[arg(value_name = "VOLUME[@SNAPSHOT]")]
+    /// The volume's name, or VOLUME@NAME to mount a snapshot or a backup read-only; VOLUME@latest is the newest backup
+    #[arg(value_name = "VOLUME[@NAME]")]
     volume: String,
     /// Where to mount it; the directory is created if its parent exists
     #[arg(value_name = "DIR")]
@@ -42,6 +43,8 @@ pub(crate) struct MountArgs {
     permanent: bool,
     #[command(flatten)]
     pub(super) how: DiskArgs,
+    #[command(flatten)]
+    backup: BackupArgs,
     #[command(flatten)]
     managers: ManagerArgs,
     /// The filesystem's options, if this carries out a line of `/etc/fstab`.
@@ -85,6 +88,11 @@ async fn mount_on_directory(args: &MountArgs) -> Result<Report, Failure> {
     let directory = args.directory.canonicalize().ok().filter(|path| path.is_dir()).ok_or_else(|| {
         Failure::not_found(format!("{} is not a directory", args.directory.display())).hint("create it first")
     })?;
+    if args.backup.is_given() && !args.volume.contains('@') {
+        return Err(
+            Failure::bad_usage("--repository and --series are for a backup").hint("write VOLUME@BACKUP")
+        );
+    }
     if args.permanent {
         return mount_permanently(args, &directory).await;
     }
@@ -94,7 +102,7 @@ async fn mount_on_directory(args: &MountArgs) -> Result<Report, Failure> {
     let (client, mut how) = (args.managers.client(args.output)?, args.how.clone());
     // The filesystem is read-only in any case, but replaying its journal writes to the disk.
     how.read_only = false;
-    let clone = temporary::create(&client, volume, snapshot).await?;
+    let clone = temporary::create(&client, volume, snapshot, &args.backup).await?;
     let mounted = attach_and_mount(args, &clone.name, &how, &directory).await;
     if mounted.is_err() {
         // Report only the first failure. The managers delete what is left.

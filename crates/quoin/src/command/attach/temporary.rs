@@ -1,6 +1,7 @@
-//! The clones through which snapshots are mounted. A snapshot of a mounted filesystem has a journal to replay, which
-//! takes a writable disk. Mounting it without that can hide files that were synced.
+//! The clones through which snapshots and backups are mounted. A snapshot of a mounted filesystem has a journal to replay,
+//! which takes a writable disk. Mounting it without that can hide files that were synced.
 
+use super::source::{self, BackupArgs};
 use crate::client::{Client, Cluster};
 use crate::command::volume::lookup;
 use crate::command::wait::wait_until;
@@ -9,15 +10,14 @@ use crate::failure::Failure;
 use clap::Args;
 use quoin_api::v1::{self, VolumeState};
 use quoin_attach::device::{Attached, Places};
-use quoin_cluster::rules::TEMPORARY_LABEL;
+use quoin_cluster::rules::{MOUNT_PREFIX, MOUNTED_BY_LABEL, TEMPORARY_LABEL};
 use quoin_types::hex;
+use quoin_types::identity::Role;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Code;
 
-/// Their names begin like this, so `quoin umount` asks no manager about other volumes.
-const PREFIX: &str = "mounted-snapshot/";
 /// How much of the snapshot's names goes into a clone's name.
 const NAMES_CHARS_MAX: usize = 64;
 /// How long storage nodes may take to create the copies.
@@ -47,7 +47,7 @@ fn stem(volume: &str, snapshot: &str) -> String {
     let names = format!("{volume}:{snapshot}").replace('~', "-");
     // Those names are only for people. Other snapshots can have the same, but no volume's name has an `@`.
     let hash = Sha256::digest(format!("{volume}@{snapshot}"));
-    format!("{PREFIX}{names:.NAMES_CHARS_MAX$}:{}", hex::encode(&hash[..8]))
+    format!("{MOUNT_PREFIX}{names:.NAMES_CHARS_MAX$}:{}", hex::encode(&hash[..8]))
 }
 
 fn has_stem(clone: &str, stem: &str) -> bool {
@@ -55,25 +55,29 @@ fn has_stem(clone: &str, stem: &str) -> bool {
 }
 
 /// Makes a clone, and returns it when it can be attached.
-pub(super) async fn create(client: &Client, volume: &str, snapshot: &str) -> Result<v1::Volume, Failure> {
+pub(super) async fn create(
+    client: &Client,
+    volume: &str,
+    snapshot: &str,
+    which: &BackupArgs,
+) -> Result<v1::Volume, Failure> {
     // Without a name, the managers would take a new snapshot.
     if snapshot.is_empty() {
-        return Err(
-            Failure::bad_usage(format!("`{volume}@` names no snapshot")).hint("write VOLUME@SNAPSHOT")
-        );
+        return Err(Failure::bad_usage(format!("`{volume}@` names no snapshot"))
+            .hint("write VOLUME@SNAPSHOT or VOLUME@BACKUP"));
     }
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| Failure::failed(format!("no random numbers: {error}")))?;
-    let wanted = v1::CreateVolumeRequest {
+    let mut wanted = v1::CreateVolumeRequest {
         name: format!("{}-{}", stem(volume, snapshot), hex::encode(&random)),
         labels: [(TEMPORARY_LABEL.to_owned(), "true".to_owned())].into(),
         ..Default::default()
     };
-    let from =
-        v1::SnapshotRef { volume_name: volume.to_owned(), name: snapshot.to_owned(), ..Default::default() };
-    let request = v1::CloneVolumeRequest { volume: Some(wanted), from: Some(from), ..Default::default() };
-    let (clone, start) =
-        (lookup::ask_about(client, volume, Cluster::clone_volume, request).await?, Instant::now());
+    // That label is what lets a gateway's identity delete it again.
+    let own = client.managers().security().credentials().map(|own| own.principal().clone());
+    let gateway = own.filter(|own| own.role == Role::Gateway);
+    wanted.labels.extend(gateway.map(|own| (MOUNTED_BY_LABEL.to_owned(), own.name)));
+    let (clone, start) = (source::copy(client, (volume, snapshot), which, wanted).await?, Instant::now());
     let ready = wait_until(async || match lookup::get(client, &clone.name).await? {
         ready if ready.state() == VolumeState::Ready => Ok(Some(ready)),
         _ if start.elapsed() < CREATE_MAX => Ok(None),
@@ -90,7 +94,7 @@ pub(super) async fn create(client: &Client, volume: &str, snapshot: &str) -> Res
 
 /// The volume of a disk, if its name is that of a temporary clone.
 pub(super) fn behind(attached: &Attached) -> Option<v1::VolumeRef> {
-    let origin = attached.backend.origin.filter(|_| attached.backend.volume.starts_with(PREFIX))?;
+    let origin = attached.backend.origin.filter(|_| attached.backend.volume.starts_with(MOUNT_PREFIX))?;
     Some(v1::VolumeRef { cluster_id: origin.cluster.0.to_vec(), id: origin.volume.0 })
 }
 
@@ -119,8 +123,10 @@ pub(crate) async fn delete(client: &Client, volume: v1::VolumeRef) -> Result<boo
         return Ok(false);
     }
     // The gateway's last report may still count the disk that has just been detached.
-    let (request, start) =
-        (v1::DeleteVolumeRequest { name: clone.name, now: true, ..Default::default() }, Instant::now());
+    let (request, start) = (
+        v1::DeleteVolumeRequest { name: clone.name, id: clone.id, now: true, ..Default::default() },
+        Instant::now(),
+    );
     wait_until(async || match client.ask(Cluster::delete_volume, request.clone()).await {
         Err(status) if status.code() == Code::FailedPrecondition && start.elapsed() < DELETE_MAX => Ok(None),
         deleted => Ok(deleted.map(|_| Some(true))?),

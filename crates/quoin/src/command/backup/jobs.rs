@@ -63,6 +63,9 @@ impl Job {
             Some(Task::Check(_)) => ("check", ""),
             Some(Task::DeleteSeries(_)) => ("delete", ""),
             Some(Task::Repair(_)) => ("repair", ""),
+            Some(Task::ReadBack(_)) => ("read", ""),
+            Some(Task::Mark(_)) => ("mark", ""),
+            Some(Task::Search(_)) => ("search", ""),
             None => ("unknown", ""),
         }
     }

@@ -6,6 +6,7 @@ pub(super) mod create;
 mod delete;
 pub(super) mod drill;
 mod export;
+mod init;
 pub(super) mod jobs;
 mod key;
 mod list;
@@ -15,10 +16,10 @@ pub(super) mod restore;
 mod restore_all;
 mod series;
 mod serve;
-mod setup;
 mod unpin;
 
 use crate::client::Client;
+use crate::command::install;
 use crate::common_args::WithClient;
 use crate::failure::{Failure, Kind};
 use crate::runtime::block_on;
@@ -34,6 +35,8 @@ const WAIT_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Set up backups on this machine: a key, a repository, a mover and a nightly policy
+    Setup(Box<install::backups::SetupArgs>),
     /// Back up a volume as it is now, or one of its snapshots
     Create(create::CreateArgs),
     /// List the backups of one volume, or of all
@@ -69,6 +72,7 @@ pub(crate) fn run(WithClient { client, command }: WithClient<Command>) -> Result
     let output = client.output;
     block_on(async {
         match command {
+            Command::Setup(args) => install::backups::run(&args, &client).await,
             Command::Create(args) => create::run(&Client::new(&client)?, args).await?.print(output),
             Command::List(args) => list::run(args, &client).await?.print(output),
             Command::Restore(args) => restore::run(&Client::new(&client)?, &args).await?.print(output),
@@ -78,7 +82,7 @@ pub(crate) fn run(WithClient { client, command }: WithClient<Command>) -> Result
             Command::Repair(args) => series::repair(&Client::new(&client)?, &args).await?.print(output),
             Command::Jobs(args) => jobs::list(&Client::new(&client)?, &args).await?.print(output),
             Command::Cancel(args) => jobs::cancel(&Client::new(&client)?, &args).await?.print(output),
-            Command::Init(args) => setup::init(&args).await?.print(output),
+            Command::Init(args) => init::run(&args).await?.print(output),
             Command::Key(command) => key::run(&command).await?.print(output),
             Command::Export(args) => export::run(&args, output).await,
             Command::Serve(args) => serve::run(&args, output).await,

@@ -18,6 +18,7 @@ use quoin_backup::{Backup, Series};
 use quoin_mover::current::IfDamaged;
 use quoin_restore::listing::reference;
 use quoin_restore::one;
+use quoin_restore::returning::Unbound;
 use quoin_types::KeyName;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -128,12 +129,15 @@ async fn restore(
     if backup.is_damaged {
         eprintln!("warning: a check has found damage in {title}; reading the lost parts will fail");
     }
+    let unbound = Unbound::Copy.label(&backup.about.volume.labels);
     let (backup, to) = (reference(repository, series, backup), args.to.as_deref().unwrap_or(volume));
     if !args.in_place && args.rollback.dry_run {
         return dry_run(client, args, backup, to, &title).await;
     }
     if !args.in_place {
-        return to_new_volume(client, args, backup, to, &title).await;
+        let mut wanted = args.request(to)?;
+        wanted.labels.extend(unbound);
+        return to_new_volume(client, args, backup, wanted, &title).await;
     }
     let to = vec![v1::SnapshotRef { volume_name: to.to_owned(), ..Default::default() }];
     let request =
@@ -207,10 +211,11 @@ async fn to_new_volume(
     client: &Client,
     args: &RestoreArgs,
     backup: v1::BackupRef,
-    name: &str,
+    wanted: v1::CreateVolumeRequest,
     title: &str,
 ) -> Result<Report, Failure> {
-    let creating = create(client, args, args.request(name)?, backup);
+    let name = wanted.name.clone();
+    let creating = create(client, args, wanted, backup);
     let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), creating).await?;
     if let Some(deadline) = args.wait.deadline() {
         volume = filled_within(client, &volume, true, deadline).await?;

@@ -17,6 +17,7 @@ use quoin_api::v1::{BackupRef, CreateVolumeRequest, Volume};
 use quoin_backup::{Backup, Series};
 use quoin_restore::all::{self, AT_ONCE, Choice, Step, Wish};
 use quoin_restore::listing::reference;
+use quoin_restore::returning::Unbound;
 use quoin_types::ClusterId;
 use serde_json::json;
 
@@ -124,6 +125,7 @@ fn request(
 ) -> Result<(CreateVolumeRequest, BackupRef), Failure> {
     let mut wanted = args.request(choice.name())?;
     wanted.labels.extend([choice.label_for(backup)]);
+    wanted.labels.extend(Unbound::Awaited.label(&backup.about.volume.labels));
     // Like a provisioned volume, it is only for the node that Kubernetes publishes it to.
     wanted.guarded |= args.which.manifests && choice.claim().is_some();
     Ok((wanted, reference(repository, choice.series, backup)))

@@ -4,8 +4,9 @@ use super::jobs::Job;
 use super::movers;
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
+use crate::command::volume::lookup;
 use crate::command::wait::NoWaitArgs;
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::view::{Report, words};
 use clap::Args;
 use quoin_api::v1::{DeleteSeriesRequest, RepairSeriesRequest, SeriesRef};
@@ -16,7 +17,7 @@ const LIST_HINT: &str = "`quoin backup list` shows the series";
 
 #[derive(Debug, Args)]
 pub(crate) struct RepairArgs {
-    /// The volume, which may be deleted if --series is given instead
+    /// The volume, which may be deleted
     #[arg(required_unless_present = "series", conflicts_with = "series")]
     volume: Option<String>,
     /// The series
@@ -33,12 +34,7 @@ pub(super) async fn repair(client: &Client, args: &RepairArgs) -> Result<Report,
     let repository = args.repository.as_deref();
     let series = match args.series {
         Some(series) => find(client, repository, series).await?.0,
-        None => {
-            let name = args.volume.clone().unwrap_or_default();
-            let volume = crate::command::volume::lookup::get(client, &name).await?;
-            let repository = repository.unwrap_or_default().to_owned();
-            SeriesRef { repository, cluster_id: volume.cluster_id, volume_id: volume.id, volume: name }
-        }
+        None => named(client, repository, args.volume.as_deref().unwrap_or_default()).await?,
     };
     let job =
         Job::from(client.ask(Cluster::repair_series, RepairSeriesRequest { series: Some(series) }).await?);
@@ -90,6 +86,29 @@ fn consequences(volume: &str, listed: &Listed) -> String {
         words::count(all().count(), "backup", "backups"),
         last.map(|time| format!(", the last from {time}")).unwrap_or_default(),
     )
+}
+
+/// The series of the volume with this name, or else of the only one that had it.
+async fn named(client: &Client, repository: Option<&str>, name: &str) -> Result<SeriesRef, Failure> {
+    let (cluster_id, volume_id) = match lookup::get(client, name).await {
+        Ok(volume) => (volume.cluster_id, volume.id),
+        Err(gone) if gone.kind == Kind::NotFound => {
+            match movers::list(client, repository, None, Some(name)).await.map(|(_, all)| all).as_deref() {
+                Ok([only]) => (only.series.cluster.0.to_vec(), only.series.volume.0),
+                Ok([_, _, ..]) => {
+                    return Err(gone.hint(format!("name a deleted one with --series; {LIST_HINT}")));
+                }
+                _ => return Err(gone),
+            }
+        }
+        Err(failure) => return Err(failure),
+    };
+    Ok(SeriesRef {
+        repository: repository.unwrap_or_default().to_owned(),
+        cluster_id,
+        volume_id,
+        volume: name.to_owned(),
+    })
 }
 
 /// What the repository has of a series, and how the managers know it.

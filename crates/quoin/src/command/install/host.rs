@@ -187,7 +187,7 @@ impl Host {
     }
 }
 
-fn id_of_quoin(flag: &str) -> Result<u32, Failure> {
+pub(super) fn id_of_quoin(flag: &str) -> Result<u32, Failure> {
     let id = output_of("id", &[flag, "quoin"]).ok().and_then(|text| text.trim().parse().ok());
     id.ok_or_else(|| Failure::failed("the user `quoin` does not exist").hint(INSTALL_HINT))
 }

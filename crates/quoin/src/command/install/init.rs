@@ -6,7 +6,7 @@ use super::record::Record;
 use super::roles::{self, Place};
 use super::service::Service;
 use super::settings::{self, CA_FILE, Managers};
-use super::{MachineArgs, StepArgs, ports};
+use super::{MachineArgs, StepArgs, mover, ports};
 use crate::client::Cluster;
 use crate::command::token;
 use crate::common_args::Output;
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: InitArgs) -> Result<(), Failure> {
     let mut text =
         format!("{} runs a cluster manager and a gateway, at {}.\n", record.name, record.location());
     if args.machine.mover {
-        text += &roles::set_up_mover(&host, &record, &place.managers).await?;
+        text += &mover::set_up(&host, &record, &place.managers).await?;
     }
     let managers = args.managers.saturating_sub(u32::try_from(place.managers.len()).unwrap_or(u32::MAX));
     let token = invite(&host, &mut record, managers).await?.map(|token| token.to_text().as_str().to_owned());

@@ -6,7 +6,7 @@ use super::record::Record;
 use super::roles::{self, Place};
 use super::service::Service;
 use super::settings::Managers;
-use super::{MachineArgs, StepArgs, address, paste, ports, renumber};
+use super::{MachineArgs, StepArgs, address, mover, paste, ports, renumber};
 use crate::client::Cluster;
 use crate::common_args::Output;
 use crate::failure::Failure;
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: JoinArgs) -> Result<(), Failure> {
             &format!("Run `quoin join --managers-at {}` on every other machine.\n", record.manager_address());
     }
     if args.machine.mover {
-        text += &roles::set_up_mover(&host, &record, &place.managers).await?;
+        text += &mover::set_up(&host, &record, &place.managers).await?;
     }
     text += roles::warn_of_few(place.managers.len());
     if record.disks.is_empty() {

@@ -4,7 +4,7 @@ use super::host::{self, Host};
 use super::record::{Record, Stage};
 use super::service::Service;
 use super::settings::CA_FILE;
-use super::{CONFIG_DIR, STATE_DIR, StepArgs, disk, membership, roles};
+use super::{CONFIG_DIR, STATE_DIR, StepArgs, disk, membership, mover, roles};
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
 use crate::command::node::{drain, lookup};
@@ -184,6 +184,10 @@ async fn move_copies(
     if !machine.manager_address.is_empty() {
         notes += "The CA's key was on the machine's system disk. If somebody else may get that disk, replace the CA.\n";
     }
+    notes += &mover::what_ends_with(
+        name,
+        &host.ask(client, Cluster::get_status, GetStatusRequest { brief: true }).await??,
+    );
     let copies = words::count(found.nodes.iter().map(|node| node.replicas as usize).sum(), "copy", "copies");
     let disks = match found.nodes.is_empty() {
         true => format!("{name} stores no data."),

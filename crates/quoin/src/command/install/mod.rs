@@ -1,10 +1,12 @@
-//! `quoin init`, `join`, `disk add` and `leave`: the commands that set up this machine for the packaged systemd units.
+//! `quoin init`, `join`, `disk add`, `backup setup` and `leave`: the commands that set up this machine for the packaged
+//! systemd units.
 //!
 //! They write the files and start the units that an operator would, and no role depends on them afterwards. Each step
 //! first looks at what is there, so a command that was interrupted continues when it is repeated. What cannot be seen
 //! later is noted in the [`record`] before the step. All changes go through [`host::Host`], which `--dry-run` only lists.
 
 mod address;
+pub(crate) mod backups;
 pub(crate) mod disk;
 mod edits;
 mod firewalld;
@@ -14,6 +16,7 @@ pub(crate) mod join;
 pub(crate) mod leave;
 mod membership;
 mod memory;
+mod mover;
 mod paste;
 mod ports;
 mod record;
@@ -59,7 +62,7 @@ struct MachineArgs {
     /// The rack or room of this machine; copies are spread over zones, and reads prefer their own
     #[arg(long, value_name = "NAME", value_parser = <Name as Value>::read)]
     zone: Option<Name>,
-    /// Also set up a mover, for backups. It starts once its file has a repository
+    /// Also set up a mover, whose repositories you write into its file. `quoin backup setup` does all of that
     #[arg(long)]
     mover: bool,
 }

@@ -37,6 +37,9 @@ pub(super) struct Record {
     pub(super) token_id: Option<String>,
     pub(super) disks: Vec<Disk>,
     pub(super) change: Option<Change>,
+    /// The ids of the repositories whose keys the operator has copied elsewhere.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) copied_keys: BTreeSet<String>,
     /// The port in its manager's file.
     #[serde(skip)]
     pub(super) manager_port: Option<u16>,

@@ -15,7 +15,6 @@ use quoin_cluster::machine::host_of;
 use quoin_identity::Authority;
 use quoin_rpc::Refusal;
 use quoin_types::hex;
-use quoin_types::identity::{Principal, Role};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::slice;
@@ -130,28 +129,6 @@ pub(super) async fn start_gateway(host: &Host, record: &Record, managers: &Manag
     Service::Gateway.configure(host, &settings::gateway(record, managers))?;
     membership::settle_key(host)?;
     Service::Gateway.start(host).await
-}
-
-/// Returns a line for the report.
-pub(super) async fn set_up_mover(
-    host: &Host,
-    record: &Record,
-    managers: &Managers,
-) -> Result<String, Failure> {
-    let service = Service::Mover;
-    let file = service.file();
-    membership::admit(host, record, &service, &Principal::new(Role::Mover, &record.name)).await?;
-    service.configure(host, &settings::mover(record, managers))?;
-    if files::read(&file)?.is_some_and(|text| text.contains("[repositories")) {
-        // A mover also starts if it cannot read a repository's key.
-        host.run("/usr/bin/quoin", &["mover", "--config", &file.to_string_lossy(), "--check-config"])?;
-        service.start(host).await?;
-        return Ok("Its mover is running.\n".to_owned());
-    }
-    Ok(format!(
-        "Its mover needs a repository in {}. Then run `quoin join --mover` to start it.\n",
-        file.display()
-    ))
 }
 
 /// Names the present managers in all files. Running roles have already learned of them, so nothing is restarted.

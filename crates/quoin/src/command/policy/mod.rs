@@ -5,6 +5,7 @@ mod delete;
 mod list;
 mod losses;
 mod prune;
+mod run;
 mod set;
 mod show;
 
@@ -27,6 +28,8 @@ pub(crate) enum Command {
     List,
     /// Show a policy and its volumes
     Show(show::ShowArgs),
+    /// Make a policy's snapshots or backups now, and wait for them
+    Run(run::RunArgs),
     /// Delete a policy
     Delete(delete::DeleteArgs),
     /// Delete at once all snapshots or backups that a policy no longer keeps
@@ -38,6 +41,7 @@ pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Set(args) => set::run(client, args).await,
         Command::List => list::run(client).await,
         Command::Show(args) => show::run(client, args).await,
+        Command::Run(args) => run::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
         Command::Prune(args) => prune::run(client, args).await,
     })

@@ -7,6 +7,7 @@ use crate::view::table::table;
 use crate::view::{Report, words};
 use clap::Args;
 use quoin_api::v1::{ListVolumesRequest, Volume, VolumeState};
+use quoin_cluster::claims::born_unix_ms;
 use quoin_cluster::planner::policies::next_run_by_age;
 use quoin_cluster::policy::Policy;
 use quoin_os::clock;
@@ -40,9 +41,9 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     volumes.sort_by(|one, other| one.name.cmp(&other.name));
     let (late, now) = (listed.status.as_ref().map_or(&[][..], |status| &status.first_late), clock::unix_ms());
     let members = volumes.iter().filter(|volume| policy.group && is_under(policy, volume));
-    let oldest = members.map(|volume| volume.created_unix_ms).min();
-    let next_run =
-        |volume: &Volume| next_run_by_age(policy, volume.id, oldest.unwrap_or(volume.created_unix_ms), now);
+    let born = |volume: &Volume| born_unix_ms(volume.created_unix_ms, &volume.labels);
+    let oldest = members.map(born).min();
+    let next_run = |volume: &Volume| next_run_by_age(policy, volume.id, oldest.unwrap_or(born(volume)), now);
     let rows: Vec<_> = volumes
         .iter()
         .map(|volume| Row {

@@ -16,6 +16,7 @@ pub(crate) struct Status {
     verdict: Option<Verdict>,
     findings: Vec<Finding>,
     causes: Vec<Cause>,
+    notes: Vec<Cause>,
     repairs: Option<Repairs>,
     security: &'static str,
     raft_term: u64,
@@ -26,6 +27,7 @@ pub(crate) struct Status {
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
     movers: Vec<Mover>,
+    repositories: Vec<UsedRepository>,
     volumes: Vec<Volume>,
     volumes_left_out: u64,
 }
@@ -168,6 +170,34 @@ struct Repository {
     id: Option<String>,
     state: &'static str,
     error: Option<String>,
+    write_error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct UsedRepository {
+    name: String,
+    series: u64,
+    damaged_series: u64,
+    unmeasured_series: u64,
+    bytes: u64,
+    read_back_period_seconds: Option<u64>,
+    read_back_bytes_per_second: Option<u64>,
+    unread_seconds: u64,
+}
+
+impl From<&v1::RepositoryStatus> for UsedRepository {
+    fn from(status: &v1::RepositoryStatus) -> Self {
+        Self {
+            name: status.name.clone(),
+            series: status.series,
+            damaged_series: status.damaged_series,
+            unmeasured_series: status.unmeasured,
+            bytes: status.bytes,
+            read_back_period_seconds: (status.period_ms > 0).then_some(status.period_ms / 1000),
+            read_back_bytes_per_second: status.terms.map(|terms| terms.bytes_per_second),
+            unread_seconds: status.unread_ms / 1000,
+        }
+    }
 }
 
 /// An empty text becomes null.
@@ -221,8 +251,10 @@ impl From<&v1::MoverStatus> for Mover {
         let repositories = mover.repositories.iter().map(|one| Repository {
             name: one.name.clone(),
             id: some(&hex::encode(&one.id)),
-            state: words::repository_state(one).1,
+            // Scripts know three states.
+            state: if one.id.is_empty() { words::repository_state(one).1 } else { "open" },
             error: some(&one.trouble),
+            write_error: one.write_trial.as_ref().and_then(|trial| some(&trial.trouble)),
         });
         Self {
             name: mover.name.clone(),
@@ -316,6 +348,7 @@ impl From<&v1::ClusterStatus> for Status {
             verdict: status.verdict.as_ref().map(Verdict::from),
             findings: status.findings.iter().map(Finding::from).collect(),
             causes: status.causes.iter().map(Cause::from).collect(),
+            notes: status.notes.iter().map(Cause::from).collect(),
             repairs: status.repairs.as_ref().map(Repairs::from),
             security: words::security(status.secure),
             raft_term: status.raft_term,
@@ -326,6 +359,7 @@ impl From<&v1::ClusterStatus> for Status {
             nodes: status.nodes.iter().map(Node::from).collect(),
             gateways: status.gateways.iter().map(Gateway::from).collect(),
             movers: status.movers.iter().map(Mover::from).collect(),
+            repositories: status.repositories.iter().map(UsedRepository::from).collect(),
             volumes: status.volumes.iter().map(Volume::from).collect(),
             volumes_left_out: status.volumes_left_out,
         }

@@ -20,7 +20,7 @@ pub(crate) fn to_main(last: u32) -> v1::Policy {
 }
 
 /// Lets the mover report for so long, and also work unless it is `idle`.
-fn pass(site: &mut Site, time: Duration, idle: bool) {
+pub(crate) fn pass(site: &mut Site, time: Duration, idle: bool) {
     let end = site.fleet.managers.now() + time;
     site.until(&[0], idle, |site| site.fleet.managers.now() >= end);
 }
@@ -175,11 +175,9 @@ fn checks_find_damage_and_the_next_backup_follows_at_once_and_is_sound() {
     );
     set(&mut site.fleet, v1::Policy { check, ..weekly.clone() });
     after_hours(&mut site, 0);
-    assert_says(
-        &site.fleet,
-        &format!("has found damage: in backup {}, the object {pack} is damaged", first[0]),
-    );
-    assert_says(&site.fleet, "the volume has been backed up again since");
+    let found = format!("in backup {}, the object {pack} is damaged", first[0]);
+    assert!(last_event(&site.fleet, "series_damaged").unwrap().contains(&found));
+    after_hours(&mut site, 0);
     assert!(site.names().len() == 1 && site.names() != first);
     after_hours(&mut site, 2);
     assert_no_problem(&site);

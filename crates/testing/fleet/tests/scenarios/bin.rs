@@ -203,6 +203,36 @@ pub(crate) fn it_counts_as_free_and_makes_room_with_what_lived_briefly() {
 }
 
 #[test]
+fn a_claim_that_lacks_its_last_backup_goes_last_and_an_event_says_so() {
+    let mut fleet = with_clocks(start(SMALL));
+    policies::set(&mut fleet, v1::Policy { prefix: Some("pvc-".to_owned()), ..backup_policies::to_main(1) });
+    create(&mut fleet, "precious", 3, None).unwrap();
+    skip(&mut fleet, 1000 * HOUR);
+    for name in ["busy", "pvc-1"] {
+        create(&mut fleet, name, 3, None).unwrap();
+    }
+    let set_labels = [(quoin_cluster::claims::RETURNS_LABEL.to_owned(), "true".to_owned())].into();
+    fleet
+        .call(v1::ModifyVolumeRequest {
+            volume: reference(&fleet, "pvc-1"),
+            set_labels,
+            ..Default::default()
+        })
+        .unwrap();
+    for name in ["precious", "pvc-1"] {
+        set_used(&mut fleet, name, 100 * GIB);
+        to_bin(&mut fleet, name);
+    }
+    for (gib, left) in [(316, &["pvc-1"][..]), (416, &[])] {
+        assert_eq!(last_event(&fleet, "last_backup_missed"), None);
+        set_used(&mut fleet, "busy", gib * GIB);
+        fleet.run(20 * SECOND);
+        assert_eq!(in_bin(&fleet), left, "{gib} GiB");
+    }
+    assert!(last_event(&fleet, "last_backup_missed").unwrap().contains("pvc-1~"));
+}
+
+#[test]
 fn it_gives_way_near_a_nodes_limits() {
     let mut fleet = with_monday(SMALL);
     for name in ["first", "second", "living"] {

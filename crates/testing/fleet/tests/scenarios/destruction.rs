@@ -46,8 +46,9 @@ const HARMLESS_REQUESTS: &str = "CreateVolume UndeleteVolume ResizeVolume Modify
     AnnounceMaintenance AdmitRole FetchAuthorities DrainMachine AddManager ReplaceManager RemoveManager TransferLeader \
     SetQuota SetOvercommit RenameCluster DeletePolicy CreateBackup PlanRestore RecordDrill CreateStandby DemoteVolume \
     WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken RevokeIdentity RequireIdentities RotateAuthority \
+    RunPolicy Dismiss \
     ReportReplicas Attach Detach SetReservations AnnounceLogin Join";
-const HARMLESS_DUTIES: &str = "health ended turns damage disk_errors groups reached comparisons gateway_events stranded \
+const HARMLESS_DUTIES: &str = "health read_back ended turns damage disk_errors groups reached comparisons gateway_events stranded \
     awaited_notices nearby hosts probes links troubles setbacks abandoned abandoned_clones unclaimed_pins fault_events";
 
 macro_rules! effects {

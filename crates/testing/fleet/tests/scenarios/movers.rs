@@ -7,7 +7,7 @@ use quoin_backup::{
     Bucket, BucketCall, Calls, Cause, Changes, Head, Image, JobId, Key, MemoryBucket, Progress, Repository,
     Series, Source, SourceCall, Subject, Task, Trouble, Tuning,
 };
-use quoin_cluster::backups::{Job, JobStage};
+use quoin_cluster::backups::{Job, JobStage, RepositoryId};
 use quoin_mover::{BackUp, Listed, Lookout, Mover, Output, Profile, StallLimits, Work};
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::random::Random;
@@ -108,6 +108,11 @@ impl Site {
             site.movers.push(mover);
             site.report(index);
         }
+        // A fleet starts from a rebuilt state, so its first job is a search for backups that it does not know.
+        if let Some(id) = site.movers.first().map(|mover| RepositoryId(mover.access.repository.id())) {
+            let all: Vec<usize> = (0..movers).collect();
+            site.until(&all, false, |site| !site.fleet.state().needs_search(id));
+        }
         site
     }
 
@@ -117,6 +122,8 @@ impl Site {
         let profile = Profile { address: format!("{name}:1"), name, instance, jobs_max: 2, wrap_up_after };
         let (mut core, access) = (Mover::new(profile, ["main".to_owned()]), Access::open(&mut self.objects));
         core.on_opened("main", Ok(access.repository.id()));
+        // Only the tests of that rule have sound backups read back.
+        core.offer_read_back("main", v1::ReadBackTerms { every_ms: 0, bytes_per_second: 1 << 30 });
         Process {
             core,
             is_read_only: false,

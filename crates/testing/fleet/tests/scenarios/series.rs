@@ -172,7 +172,7 @@ fn the_daily_check_notices_what_an_older_backup_has_lost_and_a_repair_that_it_is
     let pack = objects(&site, "data/").remove(0);
     let content = site.objects.objects.remove(&pack).unwrap();
     after_hours(&mut site, 25);
-    assert_says(&site.fleet, &format!("has found damage: in backup a, the object {pack} is missing"));
+    assert_says(&site.fleet, &format!("is damaged: in backup a, the object {pack} is missing"));
     assert_eq!(marks(&mut site), [true, false, false]);
 
     site.objects.objects.insert(pack, content);

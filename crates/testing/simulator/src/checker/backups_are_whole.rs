@@ -58,6 +58,8 @@ pub(crate) struct Backups {
     ended: BTreeSet<u64>,
     attempts: BTreeSet<u64>,
     last_number: u64,
+    /// Whether objects have been damaged on purpose. From then on, `damage_is_named.rs` checks the backups.
+    pub(super) is_spoiled: bool,
 }
 
 impl Backups {
@@ -67,6 +69,12 @@ impl Backups {
 
     pub(crate) fn listed(&mut self, series: Series) -> &[Backup] {
         &self.of(series).head.1.backups
+    }
+
+    /// The objects that the listed backups of a series need.
+    pub(super) fn needs(&mut self, series: Series) -> BTreeSet<String> {
+        let Known { head: (_, head), verified, .. } = self.of(series);
+        head.backups.iter().flat_map(|backup| verified[&backup.id].needs.iter().cloned()).collect()
     }
 
     pub(crate) fn ever_listed(&mut self, series: Series) -> Vec<Backup> {
@@ -162,7 +170,7 @@ pub(crate) fn inspect<T>(
 }
 
 /// Reads all of a backup, and checks that its usage says what it needs.
-async fn read(repository: &Repository, series: Series, backup: &Backup) -> Result<Vec<u8>, Error> {
+pub(super) async fn read(repository: &Repository, series: Series, backup: &Backup) -> Result<Vec<u8>, Error> {
     let (mut scan, mut bytes) =
         (Scan::open(repository, series, backup.id, Sample::ALL).await?, vec![0; backup.size_bytes as usize]);
     while let Some(scanned) = scan.next().await? {
@@ -226,6 +234,9 @@ fn follow_head(world: &mut World, series: Series) -> Result<(), String> {
 /// Checks a series after a new head, a deletion, a pin, or the end of a job.
 pub(crate) fn check(world: &mut World, series: Series) -> Result<(), String> {
     follow_head(world, series)?;
+    if world.observer.backups.is_spoiled {
+        return Ok(());
+    }
     let restored = restores_are_pinned::check(world, series)?;
     let known = world.observer.backups.of(series);
     let (name, head) = &known.head;
@@ -273,6 +284,10 @@ pub(crate) fn follow_jobs(world: &mut World) -> Result<(), String> {
         seen.last_number = *number;
     }
     seen.attempts = attempts;
+    // B15: neither a refusal nor a collection may pass for damage.
+    if let Some(job) = jobs.pending().find(|job| !seen.is_spoiled && matches!(job.task, JobTask::Mark(_))) {
+        return Err(format!("nothing is damaged, but there is {}: {:?}", job.title(), job.task));
+    }
     let Some(cluster) = world.managers.cluster else { return Ok(()) };
     let done = jobs.ended().filter(|job| seen.ended.insert(job.id) && job.stage == JobStage::Done);
     for job in done.cloned().collect::<Vec<_>>() {

@@ -9,6 +9,7 @@ mod clean_is_complete;
 pub(crate) mod clients_are_not_misled;
 pub(crate) mod commits_wait_once;
 pub(crate) mod copies_outlast_attachments;
+pub(crate) mod damage_is_named;
 mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
 mod fills_are_durable;

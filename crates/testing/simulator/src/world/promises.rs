@@ -26,7 +26,7 @@ fn has_spare(volume: &Volume) -> bool {
 
 impl World {
     /// What `quoin status` shows.
-    pub(super) fn status(&mut self) -> Result<v1::ClusterStatus, String> {
+    pub(crate) fn status(&mut self) -> Result<v1::ClusterStatus, String> {
         let end = self.now + HEALING_MAX;
         while self.now < end {
             let request = Request::GetStatus(v1::GetStatusRequest { brief: true });

@@ -14,6 +14,7 @@ use crate::findings::survey::{Delay, Survey};
 use crate::view::View;
 use announcer::Announcer;
 use memory::NodeMemory;
+use quoin_api::v1;
 use quoin_cluster::backups::JOBS_MAX;
 use quoin_cluster::commands::{BeginScheduled, DeleteSnapshot};
 use quoin_cluster::planner::policies::{self, Obstacle, Standing};
@@ -59,6 +60,8 @@ struct Wait {
     /// The time of the newest backup of any of its volumes, and how often that has changed without ending the wait.
     backed_up: Option<u64>,
     partial_runs: u32,
+    /// The last run that somebody had asked for at that time.
+    requested: Option<v1::PolicyRun>,
     /// The last round that has found it due.
     round: u64,
     is_queued: bool,
@@ -144,12 +147,11 @@ impl Policies {
             }
             // Finding that a policy does not apply is cheap.
             examined += 1 + state.policies().len() / 16;
-            if !is_scheduled(volume) {
-                continue;
+            if !volume.deleting && volume.retained.is_none() && volume.is_primary() {
+                self.partial.check_labels(state, volume);
             }
-            self.partial.check_labels(state, volume);
-            for policy in state.policies().values().filter(|policy| applies(policy, volume)) {
-                if policy.group {
+            for policy in state.policies().values().filter(|policy| policies::covers(state, policy, volume)) {
+                if is_in_group(policy, volume) {
                     self.partial.add_member(policy, *id);
                 } else {
                     examined += 1;
@@ -235,9 +237,14 @@ impl Policies {
             Standing::Blocked(obstacle) => Some(Delay::Blocked(obstacle)),
             Standing::Due => self.hindrance(view, policy, volumes),
         };
-        let new = || Wait { since: view.now(), newest, backed_up, ..Wait::default() };
+        let requested = view.state.requested_run(&policy.name);
+        let new = || Wait { since: view.now(), newest, backed_up, requested, ..Wait::default() };
         let wait = self.waits.entry(job.clone()).or_insert_with(new);
         wait.round = self.round;
+        // Somebody waits for this run, and has probably mended what made the last ones fail.
+        if std::mem::replace(&mut wait.requested, requested) != requested {
+            (wait.attempts, wait.partial_runs, wait.not_before) = (0, 0, view.now());
+        }
         wait.partial_runs += u32::from(std::mem::replace(&mut wait.backed_up, backed_up) != backed_up);
         let is_current = |volume: &&Volume| self::standing(view, policy, &[volume]) == Standing::Current;
         if standing == Standing::Due
@@ -319,12 +326,12 @@ impl Policies {
 
     /// A job's policy and volumes, if it still has any.
     fn resolve<'a>(&self, state: &'a State, job: &Job) -> Option<(&'a Policy, Vec<&'a Volume>)> {
-        let policy =
-            state.policies().get(&job.policy).filter(|policy| policy.group == job.volume.is_none())?;
-        let ids = if policy.group { self.groups.get(&job.policy)? } else { job.volume.as_slice() };
-        let volumes = ids.iter().filter_map(|id| state.volumes().get(id));
-        let volumes: Vec<_> =
-            volumes.filter(|volume| is_scheduled(volume) && applies(policy, volume)).collect();
+        let policy = state.policies().get(&job.policy)?;
+        let ids = if job.volume.is_none() { self.groups.get(&job.policy)? } else { job.volume.as_slice() };
+        let is_its = |volume: &&Volume| {
+            policies::covers(state, policy, volume) && is_in_group(policy, volume) == job.volume.is_none()
+        };
+        let volumes: Vec<_> = ids.iter().filter_map(|id| state.volumes().get(id)).filter(is_its).collect();
         (!volumes.is_empty()).then_some((policy, volumes))
     }
 }
@@ -358,13 +365,9 @@ fn backlog(view: View<'_>) -> usize {
     backups.pending().len() - stranded.min(JOBS_MAX / 2)
 }
 
-/// A standby has nothing of its own to keep, and a demoted volume's final backup has to stay its newest (rule B8).
-fn is_scheduled(volume: &Volume) -> bool {
-    !volume.deleting && volume.retained.is_none() && volume.is_primary()
-}
-
-fn applies(policy: &Policy, volume: &Volume) -> bool {
-    policy.applies_to(&volume.name, &volume.settings.labels)
+/// A deleted claim has left its group, and gets its last backup alone.
+fn is_in_group(policy: &Policy, volume: &Volume) -> bool {
+    policy.group && !volume.is_in_bin()
 }
 
 fn lane_of(volumes: &[&Volume]) -> usize {

@@ -40,6 +40,7 @@ pub(super) mod standbys;
 pub(super) mod status;
 pub(super) mod verify;
 pub(super) mod volumes;
+pub(super) mod warnings;
 
 use super::step::{Context, Next, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
 use crate::refused::Refused;

@@ -73,6 +73,9 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         host: request.host.as_ref().map(|host| Host::reported(&host.machine, &host.name)),
         jobs_max: request.jobs_max as usize,
         repositories: Default::default(),
+        read_back: Default::default(),
+        write_trials: Default::default(),
+        can_mark: request.kinds().any(|kind| kind == v1::BackupTaskKind::Mark),
         done_bytes: request.attempts.iter().map(|attempt| (attempt.number, attempt.done_bytes)).collect(),
         stalled: Default::default(),
         results: Default::default(),
@@ -93,7 +96,13 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
             Err(_) if repository.trouble.is_empty() => Reach::Opening,
             Err(_) => Reach::Failed(tidy(&repository.trouble)),
         };
-        report.repositories.insert(repository.name.clone(), reach);
+        let name = &repository.name;
+        report.repositories.insert(name.clone(), reach);
+        let terms = repository.read_back.filter(|terms| terms.bytes_per_second > 0);
+        report.read_back.extend(terms.map(|terms| (name.clone(), terms)));
+        report.write_trials.extend(repository.write_trial.as_ref().map(|trial| {
+            (name.clone(), v1::WriteTrial { trouble: tidy(&trial.trouble), is_denied: trial.is_denied })
+        }));
     }
     for attempt in &request.attempts {
         if attempt.stalled_ms > 0 {
@@ -106,10 +115,21 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
             found.pin_refusal = tidy(&found.pin_refusal);
             found.lacking = tidy(&found.lacking);
         }
+        if let Some(findings) = &mut result.findings {
+            tidy_findings(findings);
+        }
         let (trouble, hint) = (tidy(&result.trouble), tidy(&result.hint));
         report.results.insert(attempt.number, AttemptResult { trouble, hint, ..result });
     }
     Ok(report)
+}
+
+fn tidy_findings(findings: &mut v1::SeriesFindings) {
+    let of_part =
+        findings.part.iter_mut().flat_map(|part| [&mut part.last, &mut part.refusal, &mut part.volume]);
+    for text in of_part.chain(findings.damage.iter_mut().map(|damage| &mut damage.cause)) {
+        *text = tidy(text);
+    }
 }
 
 fn sighting(message: &v1::Sighting) -> Option<(Looked, v1::Sighting)> {
@@ -140,6 +160,6 @@ fn sighting(message: &v1::Sighting) -> Option<(Looked, v1::Sighting)> {
 }
 
 /// These texts can quote a server, and end up in the state and on terminals.
-fn tidy(text: &str) -> String {
+pub(super) fn tidy(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).map(|one| if one.is_control() { ' ' } else { one }).collect()
 }

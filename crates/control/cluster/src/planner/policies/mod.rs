@@ -10,10 +10,12 @@ pub use quoin_retention::expired;
 pub use young::next_run_by_age;
 
 use crate::backups::Task;
+use crate::claims::born_unix_ms;
 use crate::policy::{DAY_SECONDS, KEPT_MAX, Policy};
 use crate::series::Record;
 use crate::snapshot_names::{unused_name, utc};
 use crate::{Snapshot, SnapshotState, State, Volume, VolumeStage};
+use quoin_api::v1;
 use quoin_retention::{DELETED_PER_TAKEN, misdated};
 use quoin_types::SnapshotId;
 use quoin_types::random::mix;
@@ -58,8 +60,33 @@ pub enum Obstacle {
     TooMany,
 }
 
-/// Where `volumes` stand, which are one volume, or all of a group. A gateway keeps a volume after its clients have left,
-/// so `idle_since` names a snapshot after which the gateway has written nothing, if it has no clients now.
+/// Whether a policy takes snapshots of a volume. A standby has nothing of its own to keep, and a demoted volume's final
+/// backup has to stay its newest (rule B8). A deleted claim is covered until it has its last backup.
+pub fn covers(state: &State, policy: &Policy, volume: &Volume) -> bool {
+    match volume.retained {
+        None => {
+            !volume.deleting
+                && volume.is_primary()
+                && policy.applies_to(&volume.name, &volume.settings.labels)
+        }
+        Some(_) => state.awaits_last_backup(policy, volume),
+    }
+}
+
+/// Whether a volume is part of a run that somebody has asked for, and has no snapshot or backup from that or a later one.
+pub fn lacks_run(state: &State, policy: &Policy, volume: &Volume, run: v1::PolicyRun) -> bool {
+    let last = match policy.repository {
+        Some(_) => {
+            state.backups().records_of(volume.id).filter_map(|one| one.runs_of(policy)?.snapshot).max()
+        }
+        None => newest(policy, volume).map(|snapshot| snapshot.id),
+    };
+    volume.id.0 <= run.last_volume && last.is_none_or(|last| last.0 <= run.after_snapshot)
+}
+
+/// Where `volumes` stand, which are one volume that the policy [`covers`], or all of a group. A gateway keeps a volume after
+/// its clients have left, so `idle_since` names a snapshot after which the gateway has written nothing, if it has no clients
+/// now.
 pub fn standing(
     state: &State,
     policy: &Policy,
@@ -73,13 +100,22 @@ pub fn standing(
     if volumes.iter().any(|volume| state.backups().is_running(policy, volume.id)) {
         return Standing::Uploading;
     }
+    let run = state.requested_run(&policy.name);
+    let is_asked_for = |volume: &&Volume| run.is_some_and(|run| lacks_run(state, policy, volume, run));
+    if volumes.iter().any(|volume| volume.is_in_bin() || is_asked_for(volume)) {
+        return due_unless_blocked(state, policy, volumes);
+    }
     // A backup also records the volume's labels and key, which change without clients.
     if policy.repository.is_none()
         && volumes.iter().all(|volume| is_unused(policy, volume, idle_since(volume)))
     {
         return Standing::Unused;
     }
-    let created_unix_ms = volumes.iter().map(|volume| volume.created_unix_ms).min().unwrap_or_default();
+    let created_unix_ms = volumes
+        .iter()
+        .map(|one| born_unix_ms(one.created_unix_ms, &one.settings.labels))
+        .min()
+        .unwrap_or_default();
     if !volumes.iter().any(|volume| is_due(state, policy, volume, created_unix_ms, unix_ms)) {
         return Standing::Current;
     }
@@ -185,7 +221,8 @@ fn is_due(state: &State, policy: &Policy, volume: &Volume, created_unix_ms: u64,
         || taken.saturating_sub(unix_ms) > skew
 }
 
-fn obstacle(state: &State, policy: &Policy, volume: &Volume) -> Option<Obstacle> {
+/// What keeps a policy from taking a snapshot of a volume now.
+pub fn obstacle(state: &State, policy: &Policy, volume: &Volume) -> Option<Obstacle> {
     if volume.stage() != VolumeStage::Ready {
         return Some(Obstacle::Creating);
     }

@@ -58,9 +58,12 @@ pub(in crate::controller) async fn take_last_snapshot(
     }
 }
 
-/// Deletes the snapshot that a claim has returned from, so that it is not chosen again. The clone keeps what it needs.
+/// Deletes the last snapshot of the volume that a claim has returned from, to free its space. The clone keeps what it needs.
 pub(in crate::controller) async fn release_snapshot(managers: &Managers, volume: &api::Volume) -> Result<()> {
     let Some(Origin::Deleted { handle, .. }) = Origin::read(&volume.labels) else { return Ok(()) };
+    if handle.is_empty() {
+        return Ok(());
+    }
     // The volume exists, so the provisioner must not take a failure for a final answer.
     snapshots::remove(managers, &handle).await.map_err(|status| Status::unavailable(status.message()))
 }
@@ -68,14 +71,16 @@ pub(in crate::controller) async fn release_snapshot(managers: &Managers, volume:
 /// What to add to a refusal for lack of space or quota, if deleted claims still take some.
 pub(in crate::controller) async fn kept_volumes(managers: &Managers) -> Result<String> {
     let volumes = labelled(managers, &[DELETED_LABEL.to_owned(), RETURNS_LABEL.to_owned()]).await?;
-    let mut kept = Vec::from_iter(volumes.iter().filter_map(Deleted::of));
-    kept.sort_by_key(|one| std::cmp::Reverse(one.volume.size_bytes));
-    let names = kept.iter().take(NAMED_MAX).map(|one| format!("{}@{}", one.volume.name, one.snapshot.name));
+    let mut kept =
+        Vec::from_iter(volumes.iter().filter_map(|volume| Some((volume, Deleted::of(volume)?.snapshot?))));
+    kept.sort_by_key(|(volume, _)| std::cmp::Reverse(volume.size_bytes));
+    let names =
+        kept.iter().take(NAMED_MAX).map(|(volume, snapshot)| format!("{}@{}", volume.name, snapshot.name));
     let names = Vec::from_iter(names).join(", ");
     Ok(match kept.len() {
         0 => String::new(),
         count => format!(
-            "; deleted claims count for a day, until `quoin snapshot delete` gives up their data: {names}{}",
+            "; deleted claims count for a day, or until you give up their snapshots with `quoin snapshot delete`: {names}{}",
             if count > NAMED_MAX { format!(" and {} more", count - NAMED_MAX) } else { String::new() }
         ),
     })

@@ -136,7 +136,7 @@ impl Returns {
         loop {
             let volumes = labelled(managers, &own).await?;
             let deleted = deleted_volume(claim, &volumes).map_err(waits)?;
-            if let Some(deleted) = deleted.filter(|one| one.is_fresh(clock::unix_ms())) {
+            if let Some(deleted) = deleted.filter(|one| one.is_certainly_last(clock::unix_ms())) {
                 return clone(order, deleted).await;
             }
             let (mut search, listing) = self.listings.next(managers, &claim.repository, name).await?;
@@ -181,12 +181,24 @@ impl Returns {
     }
 }
 
-/// The clone is a full one, because the snapshot is about to be deleted.
-async fn clone(order: &Order<'_>, Deleted { volume, snapshot }: Deleted<'_>) -> Result<api::Volume> {
-    let handle = SnapshotHandle { volume: volume.reference().into(), snapshot: SnapshotId(snapshot.id) };
-    let origin = Origin::Deleted { handle: handle.to_string(), unix_ms: snapshot.created_unix_ms };
-    let contents = Contents::Clone { from: handle.into(), flatten: true };
-    order.create([origin.to_label()].into(), Some((contents, snapshot.size_bytes))).await
+/// The clone is a full one, because its source is about to go.
+async fn clone(order: &Order<'_>, deleted: Deleted<'_>) -> Result<api::Volume> {
+    let Deleted { volume, snapshot, unix_ms } = deleted;
+    let handle = |one: &api::Snapshot| SnapshotHandle {
+        volume: volume.reference().into(),
+        snapshot: SnapshotId(one.id),
+    };
+    let origin =
+        Origin::Deleted { handle: snapshot.map(|one| handle(one).to_string()).unwrap_or_default(), unix_ms };
+    // The volume may have been undeleted and written to since its snapshot.
+    let (from, size_bytes) = match snapshot.filter(|_| volume.bin.is_none()) {
+        Some(snapshot) => (handle(snapshot).into(), snapshot.size_bytes),
+        None => {
+            (api::SnapshotRef { volume: Some(volume.reference()), ..Default::default() }, volume.size_bytes)
+        }
+    };
+    let labels = [origin.to_label(), deleted.born_label()].into();
+    order.create(labels, Some((Contents::Clone { from, flatten: true }, size_bytes))).await
 }
 
 async fn restore(
@@ -204,7 +216,7 @@ async fn restore(
         passed_over: passed_over.map(|newer| newer.about.name.clone()).unwrap_or_default(),
     };
     let contents = Contents::Restore(reference(&claim.repository, *series, backup));
-    let mut labels = Labels::from([origin.to_label(), restored_from(*series, backup)]);
+    let mut labels = Labels::from([origin.to_label(), restored_from(*series, backup), chosen.born_label()]);
     labels.extend((!others.is_empty()).then(|| Race::label(restored)));
     order.create(labels, Some((contents, backup.size_bytes))).await
 }

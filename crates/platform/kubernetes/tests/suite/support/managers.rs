@@ -33,6 +33,10 @@ pub(crate) struct Managers {
     /// The next request to set a policy fails.
     pub(crate) refuses_policy: Cell<bool>,
     pub(crate) labels: RefCell<BTreeMap<u64, Labels>>,
+    /// The volumes that do not exist.
+    pub(crate) gone: RefCell<BTreeSet<u64>>,
+    /// The claims that were last reported to lack theirs.
+    pub(crate) missing: RefCell<Vec<String>>,
     pub(crate) label_reads: Cell<u64>,
     /// The volumes that cannot grow to any size.
     pub(crate) room_bytes: RefCell<BTreeMap<u64, u64>>,
@@ -105,7 +109,13 @@ impl Storage for Managers {
 
     async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>> {
         self.label_reads.update(|reads| reads + 1);
-        Ok(Some(self.labels.borrow().get(&volume.volume.0).cloned().unwrap_or_default()))
+        let labels = self.labels.borrow().get(&volume.volume.0).cloned().unwrap_or_default();
+        Ok((!self.gone.borrow().contains(&volume.volume.0)).then_some(labels))
+    }
+
+    async fn report_missing(&self, claims: &[String]) -> Result<()> {
+        self.missing.replace(claims.to_vec());
+        Ok(())
     }
 
     async fn relabel(&self, volume: VolumeHandle, set: Labels, remove: Vec<String>) -> Result<()> {

@@ -39,6 +39,11 @@ fn policies(t: &mut Trial) {
     let policy = v1::Policy { drill_every_seconds: Some(86_400), prefix: None, ..to_main(2) };
     t.ok(request!(SetPolicyRequest, policy: policy.clone()));
     t.ok(request!(ListPoliciesRequest));
+    let run = t.ok(request!(RunPolicyRequest, name: &policy.name));
+    t.ok(request!(GetPolicyRunRequest, name: &policy.name, run: run));
+    t.ok(request!(ReportAlertsRequest, machine: "host-1"));
+    t.ok(request!(ReportClaimsRequest));
+    t.ok(request!(DismissRequest, what: v1::dismiss_request::What::BackupsOf("db".to_owned())));
     t.ok(request!(ListDueDrillsRequest, policy: &policy.name));
     t.ok(request!(RecordDrillRequest, series: series(t), backup: "monday"));
     t.ok(request!(DeletePolicyRequest, name: policy.name));

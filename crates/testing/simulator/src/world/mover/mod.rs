@@ -60,6 +60,7 @@ struct Running {
     readings_begun: u64,
     lookout: Lookout,
     looks: Vec<Task<'static, v1::Sighting>>,
+    write_trial: Option<Task<'static, v1::WriteTrial>>,
     heartbeat_timer: u64,
     /// Heartbeats follow each other, so their replies keep their order.
     is_reporting: bool,
@@ -151,6 +152,7 @@ impl World {
             readings_begun: 0,
             lookout: Lookout::default(),
             looks: Vec::new(),
+            write_trial: None,
             heartbeat_timer: 0,
             is_reporting: false,
             has_news: false,
@@ -190,7 +192,14 @@ impl World {
 
     fn mover_heartbeat(&mut self, index: usize) {
         let (now, interval) = (self.mover_moment(index), self.setup.backups.heartbeat);
+        let (every_ms, random) =
+            (self.setup.backups.read_back_every.as_millis() as u64, self.id_random.bytes_16());
         let Some(running) = self.running_mover(index) else { return };
+        running.core.offer_read_back(REPOSITORY, v1::ReadBackTerms { every_ms, bytes_per_second: 1 << 30 });
+        for (_, id) in running.core.due_write_trials(now) {
+            let repositories = running.repositories.clone();
+            running.write_trial = Some(Task::new(async move { repositories.try_writing(&id, random).await }));
+        }
         running.has_news = running.is_reporting;
         if std::mem::replace(&mut running.is_reporting, true) {
             return;
@@ -259,6 +268,10 @@ impl World {
         let now = self.mover_moment(index);
         let Some(running) = self.running_mover(index) else { return };
         running.looks.retain_mut(|look| look.poll().map(|seen| running.lookout.on_seen(seen, now)).is_none());
+        if let Some(result) = running.write_trial.as_mut().and_then(Task::poll) {
+            running.write_trial = None;
+            running.core.on_write_trial(REPOSITORY, result);
+        }
         if let Some(Tended { news, pause }) = running.tending.as_mut().and_then(Task::poll) {
             running.tending = None;
             running.tend_at = now + pause;

@@ -18,7 +18,12 @@ impl Access for Configured {
         let opened = Repository::open(self.bucket.clone(), &key_file()).await;
         let open =
             opened.map_err(|error| NotOpened { why: error.to_string(), is_damage: error.is_damage() })?;
-        Ok(Opened { for_jobs: open.clone(), for_restores: open, location: self.location })
+        Ok(Opened {
+            for_jobs: open.clone(),
+            for_restores: open.clone(),
+            for_read_back: open,
+            location: self.location,
+        })
     }
 
     async fn still_opens(&self, repository: &Repository) -> bool {

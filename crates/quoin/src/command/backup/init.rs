@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::secrets::refuse_exposed;
 use crate::view::Report;
 
-pub(super) async fn init(args: &RepositoryArgs) -> Result<Report, Failure> {
+pub(super) async fn run(args: &RepositoryArgs) -> Result<Report, Failure> {
     let (name, settings) = args.settings()?;
     refuse_exposed(&settings.secret_files())?;
     let (repository, is_new) = settings.init(args.patience()).await?;
