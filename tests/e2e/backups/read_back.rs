@@ -79,7 +79,7 @@ fn a_machine_with_the_rights_of_a_gateway_gets_one_file_from_a_backup_or_a_snaps
     run(&dev, "volume create db --size 32MiB");
     let status = dev.status();
     let (_, mover) = status["movers"][0]["address"].as_str().unwrap().rsplit_once(':').unwrap();
-    let access = access(&dev.managers(), &dev.dir().join("data/gateway-1/identity.pem"));
+    let access = access(&dev.managers(), &dev.dir().join("config/gateway-1.pem"));
     let script = ONE_FILE.replace("MANUAL", &example("docs/backups/restore.md", "quoin mount"));
     let gateway = dev.nbd_address().port();
     let mut guest = Guest::boot(&format!(

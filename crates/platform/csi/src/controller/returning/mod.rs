@@ -134,7 +134,8 @@ impl Returns {
         let (managers, name) = (order.managers, &order.wanted.name);
         let own = [format!("{NAMESPACE_LABEL}={}", claim.namespace), format!("{CLAIM_LABEL}={}", claim.name)];
         loop {
-            let volumes = labelled(managers, &own).await?;
+            let query = api::ListVolumesRequest { with_bin: true, ..with_labels(&own) };
+            let volumes: Vec<_> = managers.volumes(query).try_collect().await?;
             let deleted = deleted_volume(claim, &volumes).map_err(waits)?;
             if let Some(deleted) = deleted.filter(|one| one.is_certainly_last(clock::unix_ms())) {
                 return clone(order, deleted).await;
@@ -252,13 +253,16 @@ async fn try_one(claim: &Claim, order: &Order<'_>, series: Series, backup: &Back
 
 /// The volumes with all these labels, including retained ones.
 async fn labelled(managers: &Managers, labels: &[String]) -> Result<Vec<api::Volume>> {
-    let query = api::ListVolumesRequest {
+    managers.volumes(with_labels(labels)).try_collect().await
+}
+
+fn with_labels(labels: &[String]) -> api::ListVolumesRequest {
+    api::ListVolumesRequest {
         labels: labels.to_vec(),
         without_segments: true,
         with_retained: true,
         ..Default::default()
-    };
-    managers.volumes(query).try_collect().await
+    }
 }
 
 /// While nothing has been created, the answer is a final one, and the claim can be deleted or bound to another volume.
