@@ -20,7 +20,7 @@ pub struct Damage {
     pub backups: BTreeSet<u64>,
     /// The packs that later backups must not use.
     pub packs: BTreeSet<PackId>,
-    /// Whether so many are damaged that they must use no old one.
+    /// Whether they must use no old one, because too many are damaged, or because they cannot be found.
     pub has_more_packs: bool,
     /// Backups with higher numbers were not examined.
     pub examined: u64,
@@ -34,6 +34,8 @@ pub(super) struct Suspects {
     packs: BTreeMap<PackId, Error>,
     /// Those whose manifest or usage it is.
     backups: BTreeMap<JobId, Error>,
+    /// The newest backup, if it is its usage. Nothing else names the packs that the next backup would build on.
+    base: Option<JobId>,
 }
 
 impl Suspects {
@@ -43,6 +45,11 @@ impl Suspects {
 
     pub(super) fn add_backup(&mut self, backup: JobId, error: Error) {
         self.backups.insert(backup, error);
+    }
+
+    pub(super) fn add_base(&mut self, backup: JobId, error: Error) {
+        self.base = Some(backup);
+        self.add_backup(backup, error);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -85,8 +92,10 @@ impl Suspects {
                 cause.get_or_insert(error);
             }
         }
-        damage.has_more_packs = damage.packs.len() >= PACKS_MAX;
-        Ok(cause.map(|cause| Damage { cause: cause.to_string(), ..damage }))
+        let unverified = head.backups.last().filter(|last| self.base == Some(last.id));
+        let unverified = unverified.map(|last| &self.backups[&last.id]);
+        damage.has_more_packs = damage.packs.len() >= PACKS_MAX || unverified.is_some();
+        Ok(cause.or(unverified).map(|cause| Damage { cause: cause.to_string(), ..damage }))
     }
 
     /// Whether a backup needs a damaged part of these packs. It counts as spoiled if a refusal keeps that from being known.

@@ -97,7 +97,10 @@ impl Reading<'_> {
             let usage = match self.repository.usage(self.series, backup.id).await {
                 Ok(usage) => usage,
                 Err(error) if error.is_damage() => {
-                    if !backup.is_damaged {
+                    let is_newest = head.backups.last().is_some_and(|last| last.id == backup.id);
+                    if is_newest && backup.id.number >= head.damaged_below {
+                        self.suspects.add_base(backup.id, error);
+                    } else if !backup.is_damaged {
                         self.suspects.add_backup(backup.id, error);
                     }
                     continue;

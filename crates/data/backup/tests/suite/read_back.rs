@@ -60,6 +60,19 @@ fn any_flipped_bit_is_found_and_the_next_backup_does_not_depend_on_it() {
 }
 
 #[test]
+fn the_next_backup_uses_no_pack_that_a_lost_usage_has_kept_from_being_read() {
+    let (mut rig, volume, _) = scattered();
+    for folder in ["usage/", "data/"] {
+        rig.alter(&rig.names(folder)[0], |bytes| bytes[20] ^= 1);
+    }
+    let damage = part(&mut rig, "", true).unwrap().damage.unwrap();
+    note(&mut rig, &damage);
+    assert_eq!(part(&mut rig, "", true).unwrap().damage, None, "it is only reported once");
+    let next = rig.back_up(&volume);
+    rig.verify(&next, &volume).unwrap();
+}
+
+#[test]
 fn it_ends_at_the_first_damage_unless_it_is_thorough() {
     let (mut rig, ..) = scattered();
     rig.names("data/").iter().for_each(|name| drop(rig.store.objects.remove(name)));
