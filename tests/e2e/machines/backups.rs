@@ -32,9 +32,9 @@ fn one_command_sets_up_backups_to_a_directory_and_can_be_repeated() {
     assert_fails(machine, &line, "has not finished `quoin init`");
     init(machine);
     assert_fails(machine, &line, "is not a directory");
-    machine.sh("mkdir -p /mnt/nas/quoin /root/backups '/mnt/100% \"mine\"'").ok();
+    machine.sh("mkdir -p /mnt/nas/quoin /home/backups '/mnt/100% \"mine\"'").ok();
     assert_fails(machine, "quoin backup setup /mnt/nas", "has other files");
-    assert_fails(machine, "quoin backup setup /root/backups", "cannot see");
+    assert_fails(machine, "quoin backup setup /home/backups", "cannot see");
     machine.sh(&format!("before=$(ls -lR /etc/quoin /mnt); {line} --dry-run; test \"$before\" = \"$(ls -lR /etc/quoin /mnt)\"")).ok();
 
     // Nobody can have copied a key that does not exist yet.

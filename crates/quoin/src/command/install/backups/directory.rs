@@ -8,8 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 const DROP_INS: &str = "/etc/systemd/system/quoin-mover.service.d";
-/// `ProtectHome` and `PrivateTmp` hide these from the unit.
-const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+/// `ProtectHome` and `PrivateTmp` hide these directories from the unit.
+const HIDDEN: [&str; 5] = ["home", "root", "run/user", "tmp", "var/tmp"];
 /// One of these is the first thing that a repository gets.
 const SIGNS: [&str; 3] = ["format", "keys", "probes"];
 
@@ -20,9 +20,8 @@ pub(super) fn prepare(host: &Host, name: &str, path: &Path, is_in_use: bool) -> 
         Failure::not_found(format!("{shown} is not a directory"))
             .hint("create it first, or mount its filesystem")
     })?;
-    if let Some(hidden) =
-        HIDDEN.into_iter().find(|hidden| real.starts_with(hidden) || path.starts_with(hidden))
-    {
+    let mut hidden = HIDDEN.into_iter().map(|name| format!("/{name}"));
+    if let Some(hidden) = hidden.find(|hidden| real.starts_with(hidden) || path.starts_with(hidden)) {
         return Err(Failure::bad_usage(format!(
             "the mover's unit cannot see {shown}, because it is below {hidden}"
         ))
