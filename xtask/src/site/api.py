@@ -22,6 +22,7 @@ ROLES = {
     "Readers": "admin, controller, gateway, mover",
     "Mounters": "admin, controller, gateway",
     "Controllers": "admin, controller",
+    "Borrowers": "admin, controller, or a gateway for the temporary volumes of its mounts",
     "Admins": "admin",
     "KnownAdmins": "admin",
     "Auditors": "admin",
