@@ -196,7 +196,7 @@ groups:
           summary: >-
             A volume's last backup of policy {{ $labels.policy }} is {{ $value | humanizeDuration }} old.
             `quoin policy show {{ $labels.policy }}` says why.
-      # Only the leader has the next three metrics, so they look back across an election.
+      # Only the leader has the metrics of backups, so these rules look back across an election.
       - alert: QuoinBackupRepositoryUnwritable
         expr: max by (repository) (max_over_time(quoin_manager_backup_repository_unwritable[3m])) > 0
         for: 10m
