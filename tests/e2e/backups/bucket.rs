@@ -138,12 +138,13 @@ fn error(code: &str) -> String {
 #[test]
 fn each_failure_names_its_cause_through_the_cluster_and_shows_no_secret() {
     let mut rig = Rig::start();
-    log_in(&rig.bucket.site, "reader", SECRET);
-    rig.until_create_warns("permission is denied");
-    // An attempt outlives its cancelled job until the next heartbeat, so writes must fail until the mover has ended.
     rig.answer("PUT /backups/", 403, error("QuotaExceeded"));
-    log_in(&rig.bucket.site, "writer", SECRET);
     rig.until_create_warns("is full");
+    // An attempt outlives its cancelled job until the next heartbeat, so writes must fail until the mover has ended.
+    log_in(&rig.bucket.site, "reader", SECRET);
+    rig.bucket.proxy.set(|_| Fate::Pass);
+    rig.until_refused(&CREATE, "permission is denied");
+    log_in(&rig.bucket.site, "writer", SECRET);
     rig.bucket.give_to(&rig.dev);
 
     rig.answer("GET /backups/manifests/", 404, error("NoSuchKey"));

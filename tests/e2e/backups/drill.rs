@@ -96,13 +96,19 @@ fn a_policys_drills_are_made_when_they_are_due_and_damage_that_they_find_is_mend
     assert!(drills(&due().ok()).is_empty());
     drill(&dev, &["--policy", "other"]).code(3);
 
+    let damaged = dev.json(&["backup", "list"])["backups"][0]["id"].take();
     let pack = &objects(&dev, "data")[0];
     let mut bytes = fs::read(pack).unwrap();
     bytes[30] ^= 1;
     fs::write(pack, bytes).unwrap();
     let said = drill(&dev, &["vol1"]).code(5).stderr;
     assert!(said.contains("the object data/") && said.contains("is damaged"), "{said}");
-    until_status_says(&dev, "the volume has been backed up again since");
+    until("a new backup in place of the damaged one", PATIENCE, || {
+        match &dev.try_json(&["backup", "list"])?["backups"].as_array().unwrap()[..] {
+            [only] if only["id"] != damaged && only["damaged"] == false => Ok(()),
+            all => Err(format!("{all:?}")),
+        }
+    });
     assert_eq!(drills(&due().ok()).len(), 1);
     assert_eq!(figure(&dev, "drills_failed"), 0.0);
     until_cleaned_up(&dev);

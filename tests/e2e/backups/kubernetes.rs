@@ -161,7 +161,9 @@ fn a_volume_snapshot_is_a_backup_of_one_instant_that_another_cluster_restores() 
     assert_eq!(restored.content_source, content_source(handle));
     assert_eq!(provision(&plugin, from(handle)).unwrap(), restored, "a retry");
     let labels = json!({ "namespace": "test", "claim": "copy", "csi.quoin.io/source": handle });
-    assert_eq!(dev.json(&["volume", "show", "pvc-2"])["labels"], labels);
+    let mut found = dev.json(&["volume", "show", "pvc-2"])["labels"].take();
+    assert!(found.as_object_mut().unwrap().remove("csi.quoin.io/provisioned").is_some());
+    assert_eq!(found, labels);
     assert_has(&mut publish(&dev, &plugin, &restored.volume_id, "pvc-2"), &content);
 }
 

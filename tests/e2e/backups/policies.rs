@@ -123,7 +123,7 @@ fn a_flipped_bit_is_found_the_next_backup_is_sound_and_a_damaged_head_can_be_rep
         &dev,
         "policy set rare --every 366d --keep 1 --prefix vol --repository local --check-every 7d --check-sample 100%",
     );
-    until_status_says(&dev, "the volume has been backed up again since");
+    until_status_says(&dev, "no new backup can heal that");
     assert!(export(&dev, "vol1@latest") == content);
     assert_eq!(leader_has(&dev, r#"quoin_manager_backup_checks_failed{repository="local"}"#), 1.0);
     let said = dev.quoin(&["policy", "set", "rare", "--unset", "repository"]).code(1).stderr;

@@ -183,6 +183,6 @@ fn the_shape_of_the_status() {
     assert_eq!(keys(mover), ["address", "jobs", "jobs_max", "name", "repositories", "silent_ms", "state"]);
     assert_eq!(mover["repositories"][0]["id"], "03".repeat(16));
     let error = "the credentials are not accepted";
-    let unusable = serde_json::json!({ "name": "offsite", "id": null, "state": "unusable", "error": error });
+    let unusable = serde_json::json!({ "name": "offsite", "id": null, "state": "unusable", "error": error, "write_error": null });
     assert_eq!(mover["repositories"][2], unusable);
 }
