@@ -1,7 +1,7 @@
 //! Drills. `fleet` tests their schedule, and the managers' deletion of what a killed one leaves.
 
 use super::mover::until_status_says;
-use super::policies::{leader_has, objects};
+use super::policies::{flip, leader_has, objects, until_backups};
 use super::{EXTENT, write};
 use crate::PATIENCE;
 use quoin_e2e::guest::{Guest, HOST, access};
@@ -97,18 +97,10 @@ fn a_policys_drills_are_made_when_they_are_due_and_damage_that_they_find_is_mend
     drill(&dev, &["--policy", "other"]).code(3);
 
     let damaged = dev.json(&["backup", "list"])["backups"][0]["id"].take();
-    let pack = &objects(&dev, "data")[0];
-    let mut bytes = fs::read(pack).unwrap();
-    bytes[30] ^= 1;
-    fs::write(pack, bytes).unwrap();
+    flip(&objects(&dev, "data")[0]);
     let said = drill(&dev, &["vol1"]).code(5).stderr;
     assert!(said.contains("the object data/") && said.contains("is damaged"), "{said}");
-    until("a new backup in place of the damaged one", PATIENCE, || {
-        match &dev.try_json(&["backup", "list"])?["backups"].as_array().unwrap()[..] {
-            [only] if only["id"] != damaged && only["damaged"] == false => Ok(()),
-            all => Err(format!("{all:?}")),
-        }
-    });
+    until_backups(&dev, |all| matches!(all, [only] if only["id"] != damaged && only["damaged"] == false));
     assert_eq!(drills(&due().ok()).len(), 1);
     assert_eq!(figure(&dev, "drills_failed"), 0.0);
     until_cleaned_up(&dev);

@@ -27,7 +27,7 @@ pub(super) fn flip(object: &Path) {
 }
 
 /// Waits until the backups of `vol1` are as wanted and no job is left, and returns them.
-fn until_backups(dev: &Dev, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
+pub(super) fn until_backups(dev: &Dev, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     until("the backups", PATIENCE, || {
         let listed = dev.try_json(&["backup", "list", "vol1"])?["backups"].as_array().unwrap().clone();
         let jobs = || dev.try_json(&["backup", "jobs"]);
