@@ -79,20 +79,70 @@ fn a_block_that_only_a_snapshot_has_lost_is_in_no_clone_or_backup_and_goes_with_
     assert!(nbd.read(0, MIB as u32).unwrap() == vec![2; MIB]);
     until_in_sync(&dev, "vol1", 3);
 
-    let job = dev.json(&["backup", "create", "vol1@monday", "--no-wait"])["job"].to_string();
+    let failed = dev.quoin(&["backup", "create", "vol1@monday"]).code(1).stderr;
+    assert!(failed.contains("has lost blocks near byte") && failed.contains("hint: "), "{failed}");
+    dev.quoin(&["backup", "create", "vol1", "tuesday"]).ok();
     dev.quoin(&["volume", "create", "clone", "--from", "vol1@monday"]).ok();
     let mut clone = dev.try_nbd("clone").unwrap();
     assert!(clone.read(0, LOST as u32).unwrap() == vec![2; LOST]);
     assert!(matches!(clone.read(LOST as u64, 4096), Err(NbdError::Answer(5))));
-    until_said(&dev, "every reachable copy is damaged");
     until_said(&dev, "are lost in vol1@monday, and reading them fails: delete the snapshots");
+    until_said(&dev, "their clones lack them, too (clone)");
 
-    clone.write_fua(65_536, &[3; 65_536]).unwrap();
     dev.quoin(&["volume", "flatten", "clone", "--wait"]).ok();
-    assert!(dev.quoin(&["snapshot", "delete", "vol1@monday"]).ok().stdout.contains("needed by a backup"));
-    dev.quoin(&["backup", "cancel", &job]).ok();
+    until_said(&dev, &format!("volume clone: 4 KiB at byte {LOST}"));
+    clone.write_fua(LOST as u64, &[2; 4096]).unwrap();
+    assert!(clone.read(0, MIB as u32).unwrap() == vec![2; MIB]);
+    dev.quoin(&["snapshot", "delete", "vol1@monday"]).ok();
     dev.until_healthy();
     dev.quoin(&["volume", "verify", "vol1"]).ok();
+}
+
+/// Destroys a block of the only volume's live map on all three nodes.
+pub(crate) fn destroy_map_block(dev: &Dev, block: u64) {
+    (1..=3).for_each(|node| drop(dev.control("stop", &format!("storage-node-{node}")).ok()));
+    for node in 1..=3 {
+        Disk::of(dev, node).destroy_map_block(block);
+        dev.control("start", &format!("storage-node-{node}")).ok();
+    }
+}
+
+#[test]
+fn a_rollback_and_a_restore_in_place_bring_back_what_a_lost_map_has_cost() {
+    let ways: [&[&str]; 2] = [
+        &["volume", "rollback", "vol1", "monday", "--yes", "--wait"],
+        &["backup", "restore", "vol1@sunday", "--in-place", "--yes", "--wait"],
+    ];
+    for way in ways {
+        let dev = Dev::start(&["--size", "4MiB"]);
+        dev.nbd().write_fua(0, &vec![1; 4 * MIB]).unwrap();
+        dev.quoin(&["backup", "create", "vol1", "sunday"]).ok();
+        dev.quoin(&["snapshot", "create", "vol1", "monday"]).ok();
+        dev.nbd().write_fua(0, &vec![2; 4 * MIB]).unwrap();
+        until_in_sync(&dev, "vol1", 3);
+        destroy_map_block(&dev, 1);
+        assert!(matches!(dev.nbd().read(0, 4096), Err(NbdError::Answer(5))));
+        until_said(&dev, "restore them from a backup");
+
+        let done = dev.json(way);
+        assert!(dev.nbd().read(0, 4 * MIB as u32).unwrap() == vec![1; 4 * MIB], "{done}");
+        dev.quoin(&["backup", "create", "vol1", "tuesday"]).ok();
+    }
+}
+
+#[test]
+fn what_is_lost_beyond_the_end_of_a_volume_fails_no_check_of_its_disks() {
+    let dev = Dev::start(&["--size", "1028KiB"]);
+    dev.nbd().write_fua(0, &vec![1; MIB + 4096]).unwrap();
+    until_in_sync(&dev, "vol1", 3);
+    destroy_map_block(&dev, 1);
+    dev.nbd().write_fua(0, &vec![2; MIB + 4096]).unwrap();
+    dev.until_healthy();
+    dev.quoin(&["volume", "verify", "vol1"]).ok();
+    dev.control("stop", "storage-node-1").ok();
+    let disk = dev.dir().join("data/storage-node-1");
+    let checked = dev.json(&["disk", "check", disk.to_str().unwrap()]);
+    assert!(checked["damaged"] == false && checked["ignored_extents"] != 0, "{checked}");
 }
 
 #[test]

@@ -74,6 +74,11 @@ impl Disk {
         self.map.write_all_at(entry, 4096 + extent * 96).unwrap();
     }
 
+    /// The first block of a map is its header, and each later one has the entries of 42 extents or so.
+    pub(crate) fn destroy_map_block(&self, block: u64) {
+        self.map.write_all_at(&[0x5a; BLOCK], block * BLOCK as u64).unwrap();
+    }
+
     pub(crate) fn remove_summary(&self) {
         let files = ["summary.0", "summary.1"].map(|name| self.dir.join(name));
         files.iter().filter(|path| path.exists()).for_each(|path| fs::remove_file(path).unwrap());

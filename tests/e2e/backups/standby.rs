@@ -270,3 +270,24 @@ fn an_incomplete_backup_takes_its_whole_group_back() {
         assert_eq!(created["volumes"][index]["backup"], whole, "{volume}");
     }
 }
+
+#[test]
+fn a_standby_gets_its_lost_blocks_back_without_a_new_backup() {
+    let (first, second) = two_sites();
+    second.quoin(&["volume", "delete", "vol1", "--now", "--yes", "--force"]).ok();
+    first.quoin(&["volume", "create", "db", "--size", "4MiB"]).ok();
+    let mut content = vec![0; 4 << 20];
+    write(&mut open(&first, "db"), &mut content, 0..64, 1);
+    first.quoin(&["backup", "create", "db", "monday"]).ok();
+    second.json(&["standby", "create", "--all"]);
+    until_reached(&second, "monday");
+    crate::lost_blocks::destroy_map_block(&second, 1);
+    second.quoin(&["volume", "verify", "db"]).code(5);
+    until("the standby to be whole again", 2 * PATIENCE, || {
+        let verified = second.quoin(&["volume", "verify", "db"]);
+        if verified.code == Some(0) { Ok(()) } else { Err(verified.stdout + &verified.stderr) }
+    });
+    until_reached(&second, "monday");
+    second.quoin(&["standby", "promote", "db", "--force", "--yes"]).ok();
+    assert_has(&mut open(&second, "db"), &content);
+}

@@ -62,6 +62,7 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
             checksums: block_checksums(&data),
             data,
             prefers_journal: false,
+            lost: 0,
         }),
         Message::WriteZeros(WriteZeros { replica, epoch, seq, offset, length }),
         Message::Zero(zero),
@@ -102,6 +103,7 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
             first: extent,
             count: 1,
             question: Question::Extents,
+            confirms: false,
         }),
         Message::Distrust(Distrust {
             replica,

@@ -12,6 +12,7 @@ pub mod hex;
 pub mod id;
 pub mod identity;
 pub mod in_use;
+pub mod invariant;
 pub mod io_limits;
 pub mod iscsi_usage;
 pub mod key;

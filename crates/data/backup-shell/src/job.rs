@@ -41,7 +41,10 @@ impl Job {
         let (source, calls) = Source::new();
         tokio::select! {
             outcome = quoin_backup::back_up(repository, order, &subject, &source, tuning, progress) => outcome,
-            error = answer(calls, Snapshot::open(managers, found, patience)) => Err(Error::Source(error.to_string())),
+            error = answer(calls, Snapshot::open(managers, found, patience)) => Err(match error {
+                ReadError::Damaged(offset) => Error::LostBlocks(offset),
+                other => Error::Source(other.to_string()),
+            }),
         }
     }
 }

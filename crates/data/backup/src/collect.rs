@@ -11,6 +11,7 @@ use crate::job::Accepted;
 use crate::pin::pins;
 use crate::repository::Repository;
 use futures_util::{StreamExt, stream};
+use quoin_types::invariant::ensure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
@@ -109,6 +110,18 @@ impl Sweep<'_> {
         let listed = bucket.list_with_unfinished(&self.series.folder(kind)).await?;
         let doomed: Vec<_> = listed.into_iter().filter_map(unneeded).enumerate().collect();
         self.collected.next_job = next_job;
+        let folder = self.series.folder(kind);
+        for (_, (id, found)) in &doomed {
+            ensure(found.name.starts_with(&folder), "B3: a collection stays within its series")?;
+            ensure(
+                job_of(id).number < self.below,
+                "B3: a collection deletes only what is older than its head",
+            )?;
+            ensure(
+                !needed.contains(id) || names::unfinished(&found.name).is_some(),
+                "B3: what is needed stays",
+            )?;
+        }
         let mut left: BTreeMap<usize, T> = doomed.iter().map(|(at, (id, _))| (*at, *id)).collect();
         let delete = |(at, (_, found)): (usize, (T, Listed))| async move {
             (at, found.bytes, bucket.delete(&found.name).await)

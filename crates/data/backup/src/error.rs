@@ -3,6 +3,7 @@
 use crate::bucket::{Action, Cause, Trouble};
 use crate::format::names::JobId;
 use crate::format::{Kind, VERSION};
+use quoin_types::invariant::Broken;
 
 /// Why an operation has failed. No variant contains a secret.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -77,6 +78,15 @@ pub enum Error {
     /// The snapshot could not be read.
     #[error("cannot read the snapshot: {0}")]
     Source(String),
+    /// No copy in reach has the snapshot's blocks near this byte.
+    #[error("the snapshot has lost blocks near byte {0}")]
+    LostBlocks(u64),
+}
+
+impl From<Broken> for Error {
+    fn from(broken: Broken) -> Self {
+        Self::Refused(broken.to_string())
+    }
 }
 
 impl Error {
@@ -137,6 +147,9 @@ impl Error {
             }
             Self::NotListed => "`quoin backup list` shows the backups that exist",
             Self::StrangePin { .. } => "remove that object, unless a later version of Quoin has written it",
+            Self::LostBlocks(_) => {
+                "`quoin status` says how to get them back or overwrite them; then back up the volume again"
+            }
             Self::Superseded { .. } | Self::Refused(_) | Self::Source(_) => return None,
         })
     }

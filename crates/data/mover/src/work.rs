@@ -233,6 +233,7 @@ fn result_of(error: &Error) -> v1::AttemptResult {
         | Error::Damaged { .. }
         | Error::Occupied(_)
         | Error::HeadLost { .. }
+        | Error::LostBlocks(_)
         | Error::NotListed
         | Error::StrangePin { .. }
         | Error::Refused(_) => v1::AttemptResult { end: AttemptEnd::Refused.into(), ..result },

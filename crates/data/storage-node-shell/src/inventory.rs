@@ -6,6 +6,8 @@ use crate::cataloguer;
 use quoin_api::v1::Inventory;
 use quoin_disk::Dir;
 use quoin_rpc::{known_file, sealed};
+use quoin_store::{Damage, Problem};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"QUOININV";
@@ -22,6 +24,24 @@ pub fn take(dir: &Arc<dyn Dir>, unix_ms: u64) -> Result<Inventory, quoin_store::
     let own =
         known_file::load(&**dir).histories.into_iter().find(|known| known.cluster_id == found.cluster_id);
     Ok(Inventory { name, catalog, history_rank: own.map_or(0, |history| history.rank), ..found })
+}
+
+/// Removes the damage from a check's problems that lies beyond the end of its volume, where nobody can read or overwrite
+/// it (rule L5). Returns how many extents that is. Only the disk's catalog has the volumes' sizes, so without it all stay.
+pub fn drop_unused(dir: &Arc<dyn Dir>, problems: &mut Vec<Problem>) -> usize {
+    let has_damage = problems.iter().any(|problem| problem.damage.is_some());
+    let Some(Ok(Inventory { replicas, catalog: Some(catalog), .. })) = has_damage.then(|| take(dir, 0))
+    else {
+        return 0;
+    };
+    let sizes = HashMap::<u64, u64>::from_iter(catalog.descriptions().map(|(_, it)| (it.id, it.size_bytes)));
+    let ends = replicas.iter().filter_map(|copy| {
+        Some((copy.id, sizes.get(&copy.volume)?.saturating_sub(u64::from(copy.segment) * copy.segment_bytes)))
+    });
+    let ends = HashMap::<u64, u64>::from_iter(ends);
+    let is_unused =
+        |damage: Damage| ends.get(&damage.replica.0).is_some_and(|end| damage.byte_offset() >= *end);
+    problems.extract_if(.., |problem| problem.damage.is_some_and(is_unused)).count()
 }
 
 /// An inventory as a file.

@@ -397,7 +397,16 @@ mod tests {
     fn write(data: Bytes) -> Message {
         let checksums = quoin_wire::block_checksums(&data);
         let (replica, epoch, seq) = (ReplicaId(1), Epoch(1), Seq(1));
-        Message::Write(Write { replica, epoch, seq, offset: 0, checksums, data, prefers_journal: false })
+        Message::Write(Write {
+            replica,
+            epoch,
+            seq,
+            offset: 0,
+            checksums,
+            data,
+            prefers_journal: false,
+            lost: 0,
+        })
     }
 
     fn memory(is_offered: bool) -> Rc<SharedMemory> {

@@ -26,6 +26,8 @@ pub struct Compare {
     pub count: u32,
     /// What to tell about them.
     pub question: Question,
+    /// Whether the comparison is over, and has found all replicas equal (rule V3). Nobody waits for the answer then.
+    pub confirms: bool,
 }
 
 impl Compare {
@@ -76,6 +78,8 @@ pub struct Compared {
     pub next: ExtentIndex,
     /// How many extents were found damaged while their data was checked.
     pub damaged: u32,
+    /// Whether the replica has copied nothing from another one since they were last found equal (rule V3).
+    pub is_independent: bool,
 }
 
 /// The digest of an extent, or of several.
@@ -113,6 +117,9 @@ impl Compare {
             Question::SummaryAndData => 1,
             Question::Extents => 2,
         });
+        if self.confirms {
+            out.flag(true);
+        }
     }
 
     pub(crate) fn get(f: &mut Fields) -> Result<Self, FrameError> {
@@ -130,6 +137,7 @@ impl Compare {
                 2 => Question::Extents,
                 _ => return Err(FrameError::Value("question")),
             },
+            confirms: !f.is_empty() && f.flag()?,
         };
         let is_within = (1..=compare.question.extents_max()).contains(&compare.count);
         is_within.then_some(compare).ok_or(FrameError::Value("number of extents"))
@@ -143,12 +151,20 @@ impl CompareReply {
             out.list(&compared.digests, |out, digest| digest.put(out));
             out.put_u32_le(compared.next.0);
             out.put_u32_le(compared.damaged);
+            if compared.is_independent {
+                out.flag(true);
+            }
         });
     }
 
     pub(crate) fn get(f: &mut Fields) -> Result<Self, FrameError> {
         let compared = |f: &mut Fields| {
-            Ok(Compared { digests: f.list(16, Digest::get)?, next: ExtentIndex(f.u32()?), damaged: f.u32()? })
+            Ok(Compared {
+                digests: f.list(16, Digest::get)?,
+                next: ExtentIndex(f.u32()?),
+                damaged: f.u32()?,
+                is_independent: !f.is_empty() && f.flag()?,
+            })
         };
         Ok(Self { id: f.u64()?, replica: f.replica()?, result: f.result(compared)? })
     }

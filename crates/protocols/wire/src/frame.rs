@@ -94,6 +94,7 @@ pub(crate) mod kind {
     pub(super) const COMPARE: u8 = 39;
     pub(super) const COMPARE_REPLY: u8 = 40;
     pub(super) const DISTRUST: u8 = 41;
+    pub(super) const WRITE_WITH_LOSS: u8 = 42;
 }
 
 /// Appends a message's header and meta to `out`. Returns the data to send behind them; it may be empty.
@@ -355,6 +356,11 @@ fn put_start_epoch(start: &StartEpoch, out: &mut BytesMut) -> u8 {
 fn put_write(write: &Write, out: &mut BytesMut) -> (u8, Bytes) {
     out.numbers([write.replica.0, write.epoch.0, write.seq.0, write.offset]);
     out.list(&write.checksums, |out, sum| out.put_u32_le(*sum));
+    // A field would not do, because a node that ignores it would serve the data that stands in for the lost blocks.
+    if write.lost != 0 {
+        out.put_u16_le(write.lost);
+        return (kind::WRITE_WITH_LOSS, write.data.clone());
+    }
     if write.prefers_journal {
         out.flag(true);
     }
@@ -565,12 +571,23 @@ fn put_fetch_reply(reply: &FetchReply, out: &mut BytesMut) -> (u8, Bytes) {
 pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<Message, FrameError> {
     let f = &mut fields;
     if !data.is_empty()
-        && !matches!(kind, kind::WRITE | kind::READ_REPLY | kind::READ_SNAPSHOT_REPLY | kind::FETCH_REPLY)
+        && !matches!(
+            kind,
+            kind::WRITE
+                | kind::WRITE_WITH_LOSS
+                | kind::READ_REPLY
+                | kind::READ_SNAPSHOT_REPLY
+                | kind::FETCH_REPLY
+        )
     {
         return Err(FrameError::Value("amount of data"));
     }
     Ok(match kind {
-        kind::WRITE => Message::Write(get_write(f, data)?),
+        kind::WRITE => {
+            let write = get_write(f, data)?;
+            Message::Write(Write { prefers_journal: !f.is_empty() && f.flag()?, ..write })
+        }
+        kind::WRITE_WITH_LOSS => Message::Write(get_write_with_loss(f, data)?),
         kind::ZERO => Message::Zero(get_zero(f)?),
         kind::ERASE => Message::Erase(get_erase(f)?),
         kind::WRITE_ZEROS => Message::WriteZeros(get_write_zeros(f)?),
@@ -717,13 +734,24 @@ fn get_write(f: &mut Fields, data: Bytes) -> Result<Write, FrameError> {
         offset: f.u64()?,
         checksums: f.list(4, Fields::u32)?,
         data,
-        prefers_journal: !f.is_empty() && f.flag()?,
+        prefers_journal: false,
+        lost: 0,
     };
     check_blocks(write.offset, write.data.len() as u64)?;
     if write.data.is_empty() || write.checksums.len() as u64 * BLOCK_BYTES != write.data.len() as u64 {
         return Err(FrameError::Value("number of checksums"));
     }
     Ok(write)
+}
+
+fn get_write_with_loss(f: &mut Fields, data: Bytes) -> Result<Write, FrameError> {
+    let write = get_write(f, data)?;
+    let lost = f.u16()?;
+    let is_one_extent = write.offset.is_multiple_of(EXTENT_BYTES) && write.data.len() as u64 <= EXTENT_BYTES;
+    if !is_one_extent || lost == 0 || lost.ilog2() as usize >= write.checksums.len() {
+        return Err(FrameError::Value("lost blocks"));
+    }
+    Ok(Write { lost, ..write })
 }
 
 fn get_zero(f: &mut Fields) -> Result<Zero, FrameError> {

@@ -23,6 +23,7 @@ pub(crate) struct DiskCheck {
     extents: u64,
     blocks: u64,
     verified_bytes: u64,
+    ignored_extents: usize,
     seconds: f64,
     problem_counts: BTreeMap<&'static str, u64>,
     problems: Vec<Problem>,
@@ -47,7 +48,7 @@ pub(crate) const fn part(part: Part) -> &'static str {
 }
 
 impl DiskCheck {
-    pub(crate) fn new(directory: &Path, found: &Report, seconds: f64) -> Self {
+    pub(crate) fn new(directory: &Path, found: &Report, ignored_extents: usize, seconds: f64) -> Self {
         let identity = found.identity.as_ref();
         let all = [Part::Superblock, Part::Starts, Part::Checkpoint, Part::Journal, Part::Map, Part::Data];
         let count = |part| found.problems.iter().filter(|problem| problem.part == part).count() as u64;
@@ -68,6 +69,7 @@ impl DiskCheck {
             extents: found.extents,
             blocks: found.blocks,
             verified_bytes: found.verified_bytes,
+            ignored_extents,
             seconds,
             problem_counts: all.into_iter().map(|kind| (part(kind), count(kind))).collect(),
             problems: problems

@@ -432,6 +432,9 @@ impl Volume {
         self.continue_long(now, links);
         while let Some(index) = self.agenda.dirty.pop_first() {
             if self.segments[index].is_fenced() && !self.is_fenced() {
+                if let Some(broken) = self.segments[index].broken() {
+                    tracing::error!(segment = %self.segments[index].id(), "the attachment ends: {broken}");
+                }
                 self.fence();
             }
             if self.segments[index].is_lossy() {

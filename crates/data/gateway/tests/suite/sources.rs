@@ -312,10 +312,10 @@ fn has_only_damage_left(world: &World) -> bool {
 }
 
 #[test]
-fn a_fill_says_when_giving_up_the_source_would_lose_only_what_is_damaged() {
+fn a_fill_says_when_giving_up_a_backup_would_lose_only_what_is_damaged() {
     let mut run = Run::new(1, 1, 1, 4);
     (0..4).for_each(|extent| run.write(extent * EXTENT..(extent + 1) * EXTENT, extent as u8 + 1));
-    let source = run.world.freeze();
+    let source = SourceSpec { is_backup: true, ..run.world.freeze() };
     run.steps(20_000);
     run.world.store_entries(0);
     assert!(run.world.rot_at(0, 0, 1, false));
@@ -327,6 +327,62 @@ fn a_fill_says_when_giving_up_the_source_would_lose_only_what_is_damaged() {
     run.world.show_source(None);
     run.at(&(EXTENT..2 * EXTENT)).fill(0);
     run.check_all();
+}
+
+impl Run {
+    /// Four extents on one node, and a snapshot of them. A block or the map entry of the second is lost in both.
+    fn with_a_loss(in_map: bool) -> (Self, SourceSpec) {
+        let mut run = Self::new(1, 1, 1, 4);
+        (0..4).for_each(|extent| run.write(extent * EXTENT..(extent + 1) * EXTENT, extent as u8 + 1));
+        let source = run.world.freeze();
+        run.steps(20_000);
+        run.world.store_entries(0);
+        assert!(run.world.rot_at(0, 0, 1, in_map));
+        (run, source)
+    }
+
+    /// The offsets of the blocks that cannot be read. All others must be right.
+    fn lost_blocks(&mut self) -> Vec<u64> {
+        let is_lost =
+            |offset: &u64| match self.ask(ClientOperation::Read { offset: *offset, length: BLOCK as u32 }) {
+                Err(failure) => {
+                    assert_eq!(failure, Failure::Damaged);
+                    true
+                }
+                Ok(_) => {
+                    self.check(*offset..offset + BLOCK);
+                    false
+                }
+            };
+        (0..4 * EXTENT).step_by(BLOCK as usize).filter(is_lost).collect()
+    }
+}
+
+#[test]
+fn f9_a_lost_block_of_a_source_costs_that_block_and_holds_up_no_fill() {
+    for (in_map, count) in [(false, 1), (true, 16)] {
+        let (mut run, source) = Run::with_a_loss(in_map);
+        run.world.clone_from(source);
+        let lost = run.lost_blocks();
+        assert_eq!(lost.len(), count);
+        run.fill();
+        run.world.show_source(None);
+        assert_eq!(run.lost_blocks(), lost);
+        lost.into_iter().for_each(|offset| run.write(offset..offset + BLOCK, 9));
+        run.check_all();
+    }
+}
+
+#[test]
+fn f9_a_lost_block_of_a_source_and_its_neighbours_can_be_overwritten() {
+    for (in_map, block) in (0..16).map(|block| (false, block)).chain([(true, 3)]) {
+        let (mut run, source) = Run::with_a_loss(in_map);
+        run.world.clone_from(source);
+        let (mut lost, offset) = (run.lost_blocks(), EXTENT + block * BLOCK);
+        run.write(offset..offset + BLOCK, 9);
+        lost.retain(|other| *other != offset);
+        assert_eq!(run.lost_blocks(), lost);
+    }
 }
 
 #[test]

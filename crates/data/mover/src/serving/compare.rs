@@ -17,6 +17,9 @@ const READS_MAX: usize = 4;
 /// How far an answer reaches at most, unless both sides have only holes.
 const RANGE_BYTES_MAX: u64 = 256 << 20;
 
+/// How much is taken to differ from a damaged map entry on.
+const DAMAGED_BYTES: u64 = 16 << 20;
+
 /// Why a mark cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MarkError {
@@ -50,10 +53,10 @@ pub(super) async fn differences(
     let end = range.end.next_multiple_of(EXTENT_BYTES).min(start + RANGE_BYTES_MAX);
     // This answer ends before damage in the index, which must not hide the extents before it.
     let end = start + bytes_of(&image.changes(None, start..end).await?);
-    let has_data = match unless_damaged(mark.status(start..end).await)? {
-        Some(runs) => extents_with_data(&runs),
-        None => vec![true],
-    };
+    let status = unless_damaged(mark.status(start..end).await)?;
+    // A damaged map takes seconds to find at each of its entries, so a whole stretch is taken to differ.
+    let damaged = || vec![true; (end - start).min(DAMAGED_BYTES).div_ceil(EXTENT_BYTES) as usize];
+    let has_data = status.as_deref().map_or_else(damaged, extents_with_data);
     let mut hashes = image.hashes(start..start + has_data.len() as u64 * EXTENT_BYTES).await?;
     hashes.resize(has_data.len(), None);
     if end < range.end && !has_data.contains(&true) && hashes.iter().all(Option::is_none) {
@@ -65,7 +68,7 @@ pub(super) async fn differences(
     }
     let mut is_same: Vec<bool> =
         hashes.iter().zip(&has_data).map(|(hash, data)| hash.is_none() && !data).collect();
-    if !mark.inherits() {
+    if status.is_some() && !mark.inherits() {
         let mut both: Vec<_> =
             hashes.iter().zip(has_data).map(|(hash, data)| hash.filter(|_| data)).collect();
         for ((extent, hash), is_same) in (start / EXTENT_BYTES..).zip(&mut both).zip(&mut is_same) {

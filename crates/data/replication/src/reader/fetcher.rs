@@ -165,14 +165,14 @@ impl<P: Copy> Fetcher<P> {
         };
         if let Some(attempt) = self.links.get_mut(&node).and_then(|link| link.answered(id, now, &self.timing))
         {
-            self.take_answer(attempt, message, now);
+            self.take_answer(node, attempt, message, now);
             self.send_queued(node, now);
         }
     }
 
-    fn take_answer(&mut self, attempt: Attempt, message: Message, now: Moment) {
+    fn take_answer(&mut self, node: NodeId, attempt: Attempt, message: Message, now: Moment) {
         let Some(fetch) = self.fetches.get_mut(&attempt.fetch) else { return };
-        match fetch.piece.content(message) {
+        match fetch.piece.content(node, message) {
             Ok(content) => {
                 self.events.push_back(Event::Fetched(fetch.purpose, content));
                 self.fetches.remove(&attempt.fetch);
@@ -262,7 +262,7 @@ impl<P: Copy> Fetcher<P> {
             self.events.push_back(Event::Doubt(fetch.purpose));
         }
         let damaged = fetch.in_stage(Stage::Failed(Setback::Damaged)).count();
-        if damaged == 0 {
+        if damaged + fetch.in_stage(Stage::Failed(Setback::Failing)).count() == 0 {
             if !fetch.is_asked() {
                 fetch.damaged_since = None;
             }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoin_types::block::{BlockRun, BlockState};
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ReplicaId, SnapshotId};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, NodeId, ReplicaId, SnapshotId};
 use quoin_wire::{
     ChangedBlocks, Changes, Message, ReadResult, ReadSnapshot, Refusal, Since, Subject, first_mismatch,
 };
@@ -35,6 +35,8 @@ pub(super) enum Content {
 pub(super) enum Setback {
     Refused,
     Damaged,
+    /// Its disk fails as a whole, or the data has changed on its way. The blocks may well be intact.
+    Failing,
     UnknownPoint,
 }
 
@@ -66,7 +68,7 @@ impl Piece {
     }
 
     /// Checks a copy's answer.
-    pub(super) fn content(&self, reply: Message) -> Result<Content, Setback> {
+    pub(super) fn content(&self, node: NodeId, reply: Message) -> Result<Content, Setback> {
         match (reply, self.since) {
             (Message::ReadSnapshotReply(reply), None) => match reply.result {
                 ReadResult::Data { checksums, data }
@@ -74,9 +76,10 @@ impl Piece {
                 {
                     Ok(Content::Data(data))
                 }
-                ReadResult::Data { .. }
-                | ReadResult::Mismatch { .. }
-                | ReadResult::Refused(Refusal::Disk) => Err(Setback::Damaged),
+                ReadResult::Mismatch { .. } => Err(Setback::Damaged),
+                // A mover has no disk, and says this about a damaged backup.
+                ReadResult::Refused(Refusal::Disk) if node.is_mover() => Err(Setback::Damaged),
+                ReadResult::Data { .. } | ReadResult::Refused(Refusal::Disk) => Err(Setback::Failing),
                 ReadResult::Refused(_) => Err(Setback::Refused),
             },
             (Message::ChangesReply(reply), Some(since)) => match reply.result {

@@ -31,6 +31,9 @@ pub struct ReplicaMeta {
     /// Whether the holder of the promise has given it back. This is stored after all writes that were acknowledged, so a
     /// replica that finds it after a loss of power has lost none (rule A2). Older versions drop it with their first promise.
     pub released: bool,
+    /// Whether it has copied nothing from another replica since they were last found equal (rule V3). Older versions drop
+    /// it with their first promise.
+    pub is_independent: bool,
 }
 
 /// Why bytes could not be decoded as a replica's state.
@@ -47,7 +50,7 @@ pub enum MetaError {
 impl ReplicaMeta {
     /// The state of a new replica.
     pub fn new(segment: SegmentId, generation: Generation) -> Self {
-        Self { segment, generation, ..Self::default() }
+        Self { segment, generation, is_independent: true, ..Self::default() }
     }
 
     /// Encodes the state.
@@ -64,8 +67,9 @@ impl ReplicaMeta {
         out.put_u8(u8::from(self.mixed.is_some()));
         out.put_u64_le(mixed.epoch.0);
         out.put_u64_le(mixed.seq.0);
-        // Versions up to 0.3.0 have the end of their last round in these nine bytes, and no seq reaches the last one.
-        out.put_bytes(0, 8);
+        // Versions up to 0.3.0 have the end of their last round in these nine bytes, and no seq reaches the last two.
+        out.put_bytes(0, 7);
+        out.put_u8(u8::from(self.is_independent));
         out.put_u8(u8::from(self.released));
         put_history(&mut out, &self.history);
         if let Some(rest) = &self.rest {
@@ -101,7 +105,8 @@ impl ReplicaMeta {
         let point =
             Point { epoch: Epoch(input.try_get_u64_le().ok()?), seq: Seq(input.try_get_u64_le().ok()?) };
         let has_pulled = input.try_get_u8().ok()? != 0;
-        let pulled = Seq(input.try_get_uint_le(7).ok()?);
+        let pulled = Seq(input.try_get_uint_le(6).ok()?);
+        let is_independent = input.try_get_u8().ok()? != 0;
         let released = input.try_get_u8().ok()? != 0;
         let history = get_history(input)?;
         let rest = if input.has_remaining() {
@@ -119,6 +124,7 @@ impl ReplicaMeta {
             rest: rest.map(Box::new),
             shaken,
             released,
+            is_independent,
         })
     }
 }
@@ -162,7 +168,7 @@ mod tests {
         #[test]
         fn decoding_reverses_encoding(
             numbers in any::<[u64; 7]>(), index in any::<u32>(), instance in any::<[u8; 16]>(),
-            flags in any::<[bool; 4]>(), starts in proptest::collection::vec(any::<(u64, u64)>(), 0..9),
+            flags in any::<[bool; 5]>(), starts in proptest::collection::vec(any::<(u64, u64)>(), 0..9),
         ) {
             let meta = ReplicaMeta {
                 segment: SegmentId { volume: VolumeId(numbers[0]), index },
@@ -173,6 +179,7 @@ mod tests {
                 rest: flags[1].then(|| Box::new(Rest::at(&[], Seq(numbers[5])))),
                 shaken: flags[2],
                 released: flags[3],
+                is_independent: flags[4],
             };
             let bytes = meta.encode();
             prop_assert_eq!(ReplicaMeta::decode(&bytes), Ok(meta));

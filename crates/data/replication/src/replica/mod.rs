@@ -77,6 +77,8 @@ pub struct Replica {
     /// The last write that survives a loss of power. Invariants: it is not above `appended`.
     durable: Seq,
     damaged_sources: Failures,
+    /// Whether it has copied nothing since a comparison began (V3).
+    is_being_compared: bool,
     timing: Timing,
 }
 
@@ -92,6 +94,7 @@ impl Replica {
             appended: Seq::ZERO,
             durable: Seq::ZERO,
             damaged_sources: Failures::default(),
+            is_being_compared: false,
             timing,
         }
     }
@@ -120,6 +123,7 @@ impl Replica {
             appended: position,
             durable: position,
             damaged_sources: Failures::default(),
+            is_being_compared: false,
             timing,
         };
         (replica, persist)
@@ -420,6 +424,7 @@ impl Replica {
         }
         let common = self.meta.mixed.map_or(order.common, |mixed| mixed.min(order.common));
         self.meta.mixed = Some(common);
+        (self.meta.is_independent, self.is_being_compared) = (false, false);
         // S6: in the same record, because the former remainder is wrong once data of another history is stored.
         self.meta.rest = self.meta.rest.take().map(|rest| Box::new(rest.carried_over(order)));
         let since = common.seq;
@@ -436,6 +441,24 @@ impl Replica {
         };
         self.durable = self.durable.min(self.appended);
         Ok((self.persist(position), since))
+    }
+
+    /// V3: it is about to take content from a peer without being able to check it. Persist the state before that.
+    pub fn copies_from_peer(&mut self) -> Option<Persist> {
+        self.is_being_compared = false;
+        std::mem::take(&mut self.meta.is_independent).then(|| self.persist(None))
+    }
+
+    /// V3: it has answered the first step of a comparison.
+    pub fn comparison_begins(&mut self) {
+        self.is_being_compared = true;
+    }
+
+    /// V3: the comparison has found all replicas equal. That counts unless this one has copied anything meanwhile.
+    pub fn was_found_equal(&mut self) -> Option<Persist> {
+        let is_news = std::mem::take(&mut self.is_being_compared) && !self.meta.is_independent;
+        self.meta.is_independent |= is_news;
+        is_news.then(|| self.persist(None))
     }
 
     /// S2: ends a join that has everything up to the highest stated position. Report it once the state is durable.

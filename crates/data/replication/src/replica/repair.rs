@@ -10,7 +10,7 @@ use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, Epoch, Seq};
 use quoin_wire::{Fetch, FetchReply, FetchedExtent, Message, PullHeader, Repair};
 
 /// One repair, from the gateway's order to its end.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Repairer {
     order: Repair,
     /// The last epoch in the replica's history, which must be the peer's last epoch, too.

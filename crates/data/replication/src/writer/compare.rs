@@ -92,11 +92,12 @@ enum Evidence {
     Undecided,
 }
 
-/// V2: a replica that has dropped a write has a lower version than the others, or the same after a later write. So a
-/// majority is right unless somebody has a higher version, and without a majority, a version above all others is. That
-/// does not hold for a snapshot: one whose own entry was dropped shows the content of a later view, with a higher version.
-fn weigh(digests: &[Digest], is_snapshot: bool) -> Evidence {
-    let known = || digests.iter().filter(|digest| digest.version.is_some());
+/// V2: a replica that has dropped a write has a lower version than the others, or the same after a later write. So the one
+/// highest version is right, unless a majority differs. That does not hold for a snapshot: one whose own entry was dropped
+/// shows the content of a later view, with a higher version. Where versions prove nothing, a majority needs two members
+/// that are independent (V3), because the others may have copied the wrong content.
+fn weigh(digests: &[(Digest, bool)], is_snapshot: bool) -> Evidence {
+    let known = || digests.iter().map(|(digest, _)| digest).filter(|digest| digest.version.is_some());
     let Some(newest) = known().max_by_key(|digest| digest.version) else { return Evidence::Agree };
     if known().all(|digest| digest.content == newest.content) {
         return Evidence::Agree;
@@ -104,11 +105,14 @@ fn weigh(digests: &[Digest], is_snapshot: bool) -> Evidence {
     let has_majority =
         |one: &&Digest| 2 * known().filter(|other| other.content == one.content).count() > known().count();
     let rivals = || known().filter(|digest| digest.version == newest.version);
+    let is_proven = !is_snapshot && rivals().all(|rival| rival.content == newest.content);
+    let witnesses = |content| {
+        digests.iter().filter(|(one, is_independent)| *is_independent && one.content == content).count()
+    };
     match known().find(has_majority) {
-        Some(most) if rivals().any(|rival| rival.content == most.content) => Evidence::For(most.content),
-        None if !is_snapshot && rivals().all(|rival| rival.content == newest.content) => {
-            Evidence::For(newest.content)
-        }
+        Some(most) if rivals().all(|rival| rival.content != most.content) => Evidence::Undecided,
+        Some(most) if witnesses(most.content) >= 2 => Evidence::For(most.content),
+        _ if is_proven => Evidence::For(newest.content),
         _ => Evidence::Undecided,
     }
 }
@@ -165,11 +169,12 @@ impl Sweep {
         }
         let mut orders = Vec::new();
         for (at, extent) in question.extents().map(ExtentIndex).enumerate() {
-            let digests: Vec<Digest> = answers.iter().map(|(_, answer)| answer.digests[at]).collect();
+            let digests =
+                Vec::from_iter(answers.iter().map(|(_, answer)| (answer.digests[at], answer.is_independent)));
             match weigh(&digests, question.view.is_some()) {
                 Evidence::Agree => {}
                 Evidence::For(right) if !self.comparison.disputed.contains(&extent) => {
-                    let all = answers.iter().map(|(replica, _)| *replica).zip(digests);
+                    let all = answers.iter().map(|(replica, answer)| (*replica, answer.digests[at]));
                     let wrong = all.filter(|(_, digest)| digest.version.is_some() && digest.content != right);
                     let Compare { epoch, view, .. } = *question;
                     orders.extend(wrong.map(|(replica, digest)| Distrust {
@@ -265,6 +270,9 @@ impl Segment {
                     links.send(self.voters[index].config.node, Message::Distrust(order));
                 }
             }
+            if sweep.findings.is_done && !sweep.findings.is_partial && sweep.findings.undecided.is_empty() {
+                self.confirm(&step.question, links);
+            }
             sweep.next_at = if sweep.comparison.checks_data { now } else { now + PAUSE };
         }
         if sweep.step.is_none()
@@ -275,6 +283,14 @@ impl Segment {
             self.begin_step(&mut sweep, now, links);
         }
         self.sweep = Some(sweep);
+    }
+
+    /// V3: tells the members that they are equal, so that each is a witness of its own from now on.
+    fn confirm(&self, last: &Compare, links: &mut dyn Links) {
+        let notice = Compare { count: 1, question: Question::Summary, confirms: true, ..*last };
+        for member in self.voters.iter().map(|voter| &voter.config) {
+            links.send(member.node, Message::Compare(Compare { replica: member.replica, ..notice }));
+        }
     }
 
     fn begin_step(&mut self, sweep: &mut Sweep, now: Moment, links: &mut dyn Links) {
@@ -296,6 +312,7 @@ impl Segment {
             first: ExtentIndex(sweep.first),
             count: summary.extents_max().min(sweep.comparison.extents.saturating_sub(sweep.first)).max(1),
             question: if sweep.examinations.is_some() { Question::Extents } else { summary },
+            confirms: false,
         };
         self.next_read += 1;
         let unasked: Vec<ReplicaId> = members.iter().map(|voter| voter.config.replica).collect();
@@ -324,14 +341,31 @@ mod tests {
         replicas.iter().map(digest).collect()
     }
 
+    fn independent(replicas: &[(u64, u64)]) -> Vec<(Digest, bool)> {
+        digests(replicas).into_iter().map(|digest| (digest, true)).collect()
+    }
+
     fn evidence(replicas: &[(u64, u64)]) -> Evidence {
-        weigh(&digests(replicas), false)
+        weigh(&independent(replicas), false)
+    }
+
+    #[test]
+    fn v3_a_copy_of_a_copy_is_no_second_witness() {
+        let with_copied = |copied: usize, replicas: &[(u64, u64)], is_snapshot| {
+            let mut all = independent(replicas);
+            all[copied].1 = false;
+            weigh(&all, is_snapshot)
+        };
+        assert_eq!(with_copied(1, &[(9, 2), (9, 2), (9, 1)], false), Evidence::Undecided);
+        assert_eq!(with_copied(1, &[(9, 2), (9, 2), (3, 1)], true), Evidence::Undecided);
+        assert_eq!(with_copied(2, &[(9, 2), (9, 2), (9, 1)], false), Evidence::For(2));
+        assert_eq!(with_copied(1, &[(9, 2), (9, 2), (3, 1)], false), Evidence::For(2));
     }
 
     #[test]
     fn v2_a_higher_version_does_not_make_a_snapshot_right() {
-        assert_eq!(weigh(&digests(&[(900, 2), (3, 1)]), true), Evidence::Undecided);
-        assert_eq!(weigh(&digests(&[(3, 2), (7, 1), (7, 1)]), true), Evidence::For(1));
+        assert_eq!(weigh(&independent(&[(900, 2), (3, 1)]), true), Evidence::Undecided);
+        assert_eq!(weigh(&independent(&[(3, 2), (7, 1), (7, 1)]), true), Evidence::For(1));
     }
 
     #[test]
@@ -345,9 +379,17 @@ mod tests {
             first: ExtentIndex(0),
             count: 2,
             question: Question::Extents,
+            confirms: false,
         };
         let answer = |(replica, content)| {
-            (ReplicaId(replica), Compared { digests: digests(&[(9, content); 2]), ..Compared::default() })
+            (
+                ReplicaId(replica),
+                Compared {
+                    digests: digests(&[(9, content); 2]),
+                    is_independent: true,
+                    ..Compared::default()
+                },
+            )
         };
         let disputed = [ExtentIndex(0)].into();
         let comparison =

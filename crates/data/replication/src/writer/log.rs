@@ -20,6 +20,8 @@ pub enum Operation {
         checksums: Vec<u32>,
         /// The data of the blocks.
         data: Bytes,
+        /// As in [`Write::lost`].
+        lost: u16,
     },
     /// Makes whole blocks read as zeros.
     Zero {
@@ -86,14 +88,15 @@ impl Operation {
     /// The message that carries it to a replica.
     pub(crate) fn message(&self, replica: ReplicaId, epoch: Epoch, seq: Seq, is_of_commit: bool) -> Message {
         match self {
-            Operation::Write { offset, checksums, data } => Message::Write(Write {
+            Operation::Write { offset, checksums, data, lost } => Message::Write(Write {
                 replica,
                 epoch,
                 seq,
                 offset: *offset,
                 checksums: checksums.clone(),
                 data: data.clone(),
-                prefers_journal: is_of_commit && self.large_bytes() > 0,
+                prefers_journal: is_of_commit && self.large_bytes() > 0 && *lost == 0,
+                lost: *lost,
             }),
             Operation::Zero { offset, length } => {
                 Message::Zero(Zero { replica, epoch, seq, offset: *offset, length: *length })
@@ -309,7 +312,7 @@ mod tests {
         let mut log = Log::new(Seq(10));
         for (blocks, space) in [(1, 1), (32, 2)] {
             let (checksums, data) = (vec![0; blocks], Bytes::from(vec![0; blocks * 4096]));
-            log.push(Operation::Write { offset: 0, checksums, data }, space);
+            log.push(Operation::Write { offset: 0, checksums, data, lost: 0 }, space);
             log.push(zero(0, 4096), 0);
         }
         let after = [9, 10, 11, 12, 13, 14].map(|seq| log.credit_after(Seq(seq)));
@@ -326,7 +329,7 @@ mod tests {
         let buffer = Bytes::from(vec![1; COPY_STEP_BYTES / 2]);
         let mut log = Log::new(Seq(1));
         for _ in 0..5 {
-            log.push(Operation::Write { offset: 0, checksums: Vec::new(), data: buffer.clone() }, 0);
+            log.push(Operation::Write { offset: 0, checksums: Vec::new(), data: buffer.clone(), lost: 0 }, 0);
         }
         log.copy_through(Seq(4));
         log.copy_through(Seq(5));
@@ -343,6 +346,7 @@ mod tests {
             offset,
             checksums: vec![0; blocks],
             data: Bytes::from(vec![0; blocks * 4096]),
+            lost: 0,
         };
         assert_eq!(write(0, 1).extents_touched(), 1);
         assert_eq!(write(61_440, 2).extents_touched(), 2);

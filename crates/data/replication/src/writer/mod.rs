@@ -44,6 +44,7 @@ use habit::FlushHabit;
 use log::Log;
 use quoin_types::block::BlockRun;
 use quoin_types::collections::HashMap;
+use quoin_types::invariant::Broken;
 use quoin_types::{
     Durability, Epoch, Generation, InstanceId, Moment, NodeId, ReplicaId, SegmentId, Seq, SnapshotId, joint,
 };
@@ -294,6 +295,8 @@ pub struct Segment {
     loss_recorded: bool,
     /// C8: whether a majority has answered, but none of them has come as far as the managers know.
     is_behind: bool,
+    /// The invariant whose failure has ended the attachment.
+    broken: Option<Broken>,
     /// L2: whether the voters go on without the blocks that the authority cannot supply.
     accepts_loss: bool,
     /// The comparison of the replicas that is in progress or has ended last.
@@ -349,6 +352,7 @@ impl Segment {
             lossy: false,
             loss_recorded,
             is_behind: false,
+            broken: None,
             accepts_loss: false,
             sweep: None,
             statistics: Statistics::default(),
@@ -602,6 +606,11 @@ impl Segment {
         self.continue_comparison(now, links);
         self.log.continue_copying();
         self.start_waiting(now, links);
+    }
+
+    /// Why it has ended the attachment itself, if a bug has made it.
+    pub fn broken(&self) -> Option<Broken> {
+        self.broken
     }
 
     /// Ends the attachment: every unanswered request fails, and the segment can no longer be used.

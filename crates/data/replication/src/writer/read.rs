@@ -65,6 +65,8 @@ enum Outcome {
     Open,
     Refused,
     Damaged,
+    /// It lacks the snapshot to compare with.
+    NoSnapshot,
 }
 
 impl WaitingRead {
@@ -273,7 +275,8 @@ impl Segment {
             }
             Err(Refusal::HigherEpoch(epoch)) if epoch > self.config.epoch => return self.fence(),
             // This voter cannot tell, but another one may.
-            Err(Refusal::Disk | Refusal::LacksSnapshot) => Outcome::Damaged,
+            Err(Refusal::Disk) => Outcome::Damaged,
+            Err(Refusal::LacksSnapshot) => Outcome::NoSnapshot,
             Err(_) => Outcome::Refused,
         };
         self.attempt_failed(reply.id, reply.replica, outcome, now, links);
@@ -385,7 +388,8 @@ impl Segment {
             return;
         }
         let Some(PendingRead { mut read, attempts }) = self.reads.remove(&id) else { return };
-        if attempts.iter().any(|attempt| attempt.outcome != Outcome::Damaged) {
+        let has_had = |outcome| attempts.iter().any(|attempt| attempt.outcome == outcome);
+        if has_had(Outcome::Refused) {
             self.waiting_reads.push_back(read);
             return;
         }
@@ -396,7 +400,11 @@ impl Segment {
         } else {
             let voters = self.voters.iter().filter(|voter| voter.role().votes()).count();
             let everywhere = attempts.len() == voters;
-            let failure = if everywhere { Failure::Damaged } else { Failure::DamagedInReach };
+            let failure = match everywhere {
+                _ if has_had(Outcome::NoSnapshot) => Failure::NoSnapshot,
+                true => Failure::Damaged,
+                false => Failure::DamagedInReach,
+            };
             self.completions.push(Completion::Failed(read.token, failure));
         }
     }

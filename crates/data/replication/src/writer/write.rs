@@ -3,6 +3,7 @@
 use super::habit::Change;
 use super::read::WaitingRead;
 use super::{Completion, Credit, Failure, Links, Operation, Phase, Request, Segment, Token, Voter};
+use quoin_types::invariant::{Broken, ensure};
 use quoin_types::{Durability, Moment, Seq, joint};
 
 impl Segment {
@@ -249,11 +250,29 @@ impl Segment {
             return;
         }
         let accepted = joint::position(&self.voters, Voter::role, Voter::accepted);
+        let before = (self.committed, self.durable);
         self.durable = self.durable.max(self.durable_on_majority());
         self.committed = self.committed.max(accepted).max(self.durable);
+        if let Err(broken) = self.check_progress(before) {
+            self.broken = Some(broken);
+            return self.fence();
+        }
         self.acknowledge();
         self.trim();
         self.start_waiting(now, links);
+    }
+
+    /// Counts again, in another way, what is about to be acknowledged. What was reached before stays so whoever has left since.
+    fn check_progress(&self, (committed, durable): (Seq, Seq)) -> Result<(), Broken> {
+        let has_accepted = |voter: &Voter| voter.accepted().max(voter.durable()) >= self.committed;
+        ensure(self.committed <= self.log.last(), "W1: only writes that exist are acknowledged")?;
+        ensure(
+            self.committed == committed || self.is_majority(has_accepted),
+            "W1: a majority has an acknowledged write",
+        )?;
+        let is_durable = self.durable == durable || self.is_majority(|voter| voter.durable() >= self.durable);
+        ensure(is_durable, "W1: a flushed write is durable on a majority")?;
+        ensure(self.log.floor() <= durable.next(), "W2: a write stays in memory until it is durable")
     }
 
     /// The last write that is durable on a majority of the present configuration.

@@ -29,7 +29,7 @@ fn step(segment: &mut Segment, links: &mut Sent, now: u64) -> Vec<u64> {
     for (node, message) in std::mem::take(&mut links.messages) {
         let Message::Compare(question) = message else { continue };
         let digests = vec![Digest { version: None, content: 0 }];
-        let result = Ok(Compared { digests, next: ExtentIndex(0), damaged: 0 });
+        let result = Ok(Compared { digests, next: ExtentIndex(0), damaged: 0, is_independent: true });
         let reply = CompareReply { id: question.id, replica: question.replica, result };
         segment.on_compare_reply(reply, at(now), links);
         asked.push(node.0);
@@ -69,7 +69,8 @@ fn v1_a_member_is_asked_only_after_the_writes_that_the_others_have() {
     let data = Bytes::from(vec![1; 1 << 20]);
     let checksums = block_checksums(&data);
     for seq in 1..=18 {
-        let operation = Operation::Write { offset: 0, checksums: checksums.clone(), data: data.clone() };
+        let operation =
+            Operation::Write { offset: 0, checksums: checksums.clone(), data: data.clone(), lost: 0 };
         segment.submit(Token(seq), Request::Replicate { operation, durable: false }, at(2), links);
         (0..2).for_each(|replica| position(&mut segment, links, replica, seq, seq));
     }

@@ -58,7 +58,7 @@ fn rounds_for_the_journal(kibs: &[u64], durable: bool, flushes: bool) -> usize {
         links.messages.clear();
         for kib in kibs {
             let data = zeros(kib << 10);
-            let operation = Operation::Write { offset: 0, checksums: block_checksums(&data), data };
+            let operation = Operation::Write { offset: 0, checksums: block_checksums(&data), data, lost: 0 };
             segment.submit(
                 Token(segment.next_seq().0),
                 Request::Replicate { operation, durable },

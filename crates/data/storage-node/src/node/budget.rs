@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// How long after its last request a client is expected to make another.
 const EXPECTED_FOR: Duration = Duration::from_millis(100);
+/// The same while other parties write. A quiet database commits only now and then, and they would have filled the queue by
+/// its next commit.
+const SHIELDED_FOR: Duration = Duration::from_secs(10);
 /// By how much the budget exceeds the latency of the idle device. If too little is given to the device, it answers within
 /// that latency. So it seems faster than it was thought to be, and gets more.
 const MARGIN: Duration = Duration::from_millis(1);
@@ -21,8 +24,8 @@ const MARGIN: Duration = Duration::from_millis(1);
 struct Recent(BTreeMap<Party, Moment>);
 
 impl Recent {
-    fn forget_old(&mut self, now: Moment) {
-        self.0.retain(|_, at| now.since(*at) < EXPECTED_FOR);
+    fn forget_old(&mut self, now: Moment, age: Duration) {
+        self.0.retain(|_, at| now.since(*at) < age);
     }
 
     /// Whether one of these is not the same as one of those.
@@ -40,6 +43,8 @@ pub(super) struct Budget {
     /// The small writers that have asked for one.
     committers: Recent,
     cold_readers: Recent,
+    /// Both of these, for longer.
+    shielded: Recent,
     small_writers: Recent,
     large_writers: Recent,
     /// How many jobs are writing large data, and since when none of them has ended.
@@ -54,14 +59,16 @@ impl Budget {
         for recent in
             [&mut self.committers, &mut self.cold_readers, &mut self.small_writers, &mut self.large_writers]
         {
-            recent.forget_old(now);
+            recent.forget_old(now, EXPECTED_FOR);
         }
+        self.shielded.forget_old(now, SHIELDED_FOR);
     }
 
     pub(super) fn sync_is_asked(&mut self, party: Party, now: Moment) {
         self.sync_asked = Some(now);
         if self.small_writers.0.contains_key(&party) {
             self.committers.0.insert(party, now);
+            self.shielded.0.insert(party, now);
         }
     }
 
@@ -72,6 +79,7 @@ impl Budget {
     /// A small read goes to the device.
     pub(super) fn reads_cold(&mut self, party: Party) {
         self.cold_readers.0.insert(party, self.now);
+        self.shielded.0.insert(party, self.now);
     }
 
     /// A write has arrived, which goes to new slots or through the journal.
@@ -102,14 +110,16 @@ impl Budget {
 
     /// The budget of write-back; `None` if no client waits for the device.
     pub(super) fn for_write_back(&self, speed: &Speed) -> Option<Duration> {
-        (self.sync_asked.is_some() || !self.cold_readers.0.is_empty()).then(|| Self::time(speed))
+        let is_awaited = self.sync_asked.is_some()
+            || !self.cold_readers.0.is_empty()
+            || self.shielded.has_other_than(&self.small_writers);
+        is_awaited.then(|| Self::time(speed))
     }
 
     /// The budget of large writes, in bytes; `None` unless another party waits for the device. A volume that is alone decides
     /// by itself how long its queue is.
     pub(super) fn for_large_writes(&self, speed: &Speed) -> Option<u64> {
-        let others_wait = self.committers.has_other_than(&self.large_writers)
-            || self.cold_readers.has_other_than(&self.large_writers);
+        let others_wait = self.shielded.has_other_than(&self.large_writers);
         others_wait.then(|| speed.large_blocks.units_in(Self::time(speed)) * BLOCK_BYTES)
     }
 }
@@ -138,6 +148,19 @@ mod tests {
         assert_eq!(budget.for_write_back(speed), None);
         budget.reads_cold(ONE);
         assert!(budget.for_write_back(speed).is_some());
+    }
+
+    #[test]
+    fn a_volume_that_seldom_commits_is_shielded_from_others() {
+        let (mut budget, speed) = (Budget::default(), &Speed::default());
+        budget.writes(ONE, false, START);
+        budget.sync_is_asked(ONE, START);
+        for (pause, is_shielded) in [(SHIELDED_FOR / 2, true), (SHIELDED_FOR, false)] {
+            budget.advance(START + pause);
+            [false, true].into_iter().for_each(|is_large| budget.writes(OTHER, is_large, START + pause));
+            assert_eq!(budget.for_write_back(speed).is_some(), is_shielded);
+            assert_eq!(budget.for_large_writes(speed).is_some(), is_shielded);
+        }
     }
 
     #[test]

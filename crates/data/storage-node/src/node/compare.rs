@@ -4,6 +4,7 @@ use super::damage::Site;
 use super::reads::PendingPlan;
 use super::snapshots::view;
 use super::{Fatal, Node, Output, ReadJob, refusal_or_fatal};
+use quoin_replication::replica::Replica;
 use quoin_store::{Error, ScrubJob, View};
 use quoin_types::extent::mix;
 use quoin_types::{ExtentIndex, ReplicaId, SessionId, Version};
@@ -11,7 +12,14 @@ use quoin_wire::{Compare, CompareReply, Compared, Digest, Distrust, Message, Que
 
 impl Node {
     pub(super) fn on_compare(&mut self, session: SessionId, asked: &Compare) -> Result<(), Fatal> {
-        let result = match self.may_compare_at(session, asked).map(|()| self.compare(asked)) {
+        if asked.confirms {
+            return self.on_found_equal(session, asked);
+        }
+        let allowed = self.may_compare_at(session, asked);
+        if allowed.is_ok() && (asked.view, asked.first) == (None, ExtentIndex::ZERO) {
+            self.replicas.entry(asked.replica).and_modify(Replica::comparison_begins);
+        }
+        let result = match allowed.map(|()| self.compare(asked)) {
             Ok(Ok((compared, None))) => Ok(compared),
             Ok(Ok((compared, Some(job)))) => {
                 let plan = PendingPlan::Verify(*asked, compared, Box::new(job));
@@ -25,6 +33,14 @@ impl Node {
         Ok(())
     }
 
+    fn on_found_equal(&mut self, session: SessionId, notice: &Compare) -> Result<(), Fatal> {
+        let replica = self.replicas.get_mut(&notice.replica);
+        let replica = replica.filter(|replica| replica.check_promise(session, notice.epoch).is_ok());
+        let Some(persist) = replica.and_then(Replica::was_found_equal) else { return Ok(()) };
+        quoin_types::mark!("compare.copy_is_a_witness_again");
+        self.persist(notice.replica, &persist).map(drop)
+    }
+
     /// The data of the extents has been checked.
     pub(super) fn finish_verify(
         &mut self,
@@ -36,7 +52,8 @@ impl Node {
         let report = self.engine.finish_scrub(job);
         self.engine.ensure_healthy()?;
         let damaged =
-            report.damaged.iter().filter(|it| self.is_within_volume(it.replica, it.extent)).count() as u32;
+            report.damaged.iter().filter(|it| self.is_within_volume(it.replica, it.byte_offset())).count()
+                as u32;
         self.list_scrubbed(report.damaged);
         self.reply_to_compare(session, asked, Ok(Compared { damaged, ..compared }));
         Ok(())
@@ -81,7 +98,8 @@ impl Node {
             self.engine.next_own_extent(id, view, ExtentIndex(extents.end))?.unwrap_or(ExtentIndex(u32::MAX));
         let checks_data = asked.question == Question::SummaryAndData;
         let job = checks_data.then(|| self.engine.start_scrub_of(id, view, extents)).transpose()?;
-        Ok((Compared { digests, next, damaged: 0 }, job))
+        let is_independent = self.replicas.get(&id).is_some_and(|replica| replica.meta().is_independent);
+        Ok((Compared { digests, next, damaged: 0, is_independent }, job))
     }
 
     fn digest(&self, id: ReplicaId, view: View, extent: ExtentIndex) -> Result<Digest, Error> {

@@ -3,7 +3,8 @@
 use super::Node;
 use super::grants::Grants;
 use super::stopwatch::Wait;
-use quoin_types::{EXTENT_BYTES, Moment, SessionId, mark};
+use quoin_types::invariant::ensure;
+use quoin_types::{EXTENT_BYTES, Moment, Seq, SessionId, mark};
 use quoin_wire::{Message, Position, Positions, Speaker};
 
 /// The most unused credit of a session, in extents.
@@ -226,6 +227,13 @@ impl Node {
                     durable: replica.durable(),
                     times: stopwatch.map(|stopwatch| stopwatch.after(Wait::Sync, now).times),
                 };
+                let stored = self.engine.replica(id).map_or(Seq::ZERO, |stored| stored.position);
+                // Only the positions of a complete copy count.
+                let is_stored = position.accepted.max(position.durable) <= stored || !replica.counts();
+                if let Err(broken) = ensure(is_stored, "W1: a copy reports only writes in its journal") {
+                    tracing::error!(replica = %id, "the copy stops answering: {broken}");
+                    return None;
+                }
                 Some((replica.session()?, position))
             })
             .collect();

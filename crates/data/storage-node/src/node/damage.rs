@@ -22,6 +22,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 /// The most extents listed. A later lap of the scrub finds the others again.
 const LISTED_MAX: usize = 16_384;
+/// How many a replica may list beyond that, so that the heavy damage of others does not hide its own.
+const LISTED_PER_REPLICA_MIN: usize = 16;
 
 /// The version in the engine's lists for an extent whose map entry is damaged.
 const DAMAGED: Version = Seq(u64::MAX);
@@ -98,9 +100,9 @@ impl Damages {
         self.certain().count()
     }
 
-    /// Those extents.
-    pub(super) fn certain(&self) -> impl Iterator<Item = Site> {
-        self.items.iter().filter(|(_, item)| item.is_certain).map(|(site, _)| *site)
+    /// Those extents, each with its damaged blocks as far as they are known.
+    pub(super) fn certain(&self) -> impl Iterator<Item = (Site, u16)> {
+        self.items.iter().filter(|(_, item)| item.is_certain).map(|(site, item)| (*site, item.blocks))
     }
 
     /// The extents whose damaged blocks are known, with those.
@@ -312,7 +314,8 @@ impl Node {
 
     fn listed(&mut self, site: Site) -> Option<&mut Item> {
         let damages = &mut self.damages;
-        if damages.items.len() >= LISTED_MAX && !damages.contains(site) {
+        let has_its_part = || damages.items_of(site.replica).nth(LISTED_PER_REPLICA_MIN - 1).is_some();
+        if damages.items.len() >= LISTED_MAX && !damages.contains(site) && has_its_part() {
             return None;
         }
         damages.due = true;

@@ -135,10 +135,11 @@ impl Node {
         if let Some(session) = self.sessions.get_mut(&session) {
             session.touch(extents);
         }
-        let Write { checksums, data, .. } = write;
+        let Write { checksums, data, lost, .. } = write;
         let may_take = self.admit_live(session, id, epoch, seq);
         let appended = self.append(session, (id, epoch, seq), may_take, |engine| match place {
             Some(place) => engine.write_placed(id, seq, offset, &checksums, data, place),
+            None if lost != 0 => engine.write_with_loss(id, seq, offset, &checksums, &data, lost),
             None => engine.write(id, seq, offset, &checksums, data),
         })?;
         if appended {

@@ -306,7 +306,7 @@ impl Node {
     /// will not take the write anyway.
     fn place_write(&mut self, session: SessionId, message: &Message) -> Result<Option<PlaceId>, Fatal> {
         let Message::Write(write) = message else { return Ok(None) };
-        if (write.data.len() as u64) < EXTENT_BYTES {
+        if (write.data.len() as u64) < EXTENT_BYTES || write.lost != 0 {
             return Ok(None);
         }
         if write.prefers_journal && self.journal_pays_for(write.data.len() as u64) {

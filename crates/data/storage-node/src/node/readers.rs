@@ -144,6 +144,9 @@ impl Node {
 
     fn answer_snapshot_read(&mut self, session: SessionId, read: &ReadSnapshot, result: ReadResult) {
         self.readers.answered.push((session, u64::from(read.length)));
+        // F9: a disk that fails as a whole may work again, so nobody may take its blocks for lost.
+        let is_in_doubt = matches!(result, ReadResult::Mismatch { .. }) && self.disk_fault().is_some();
+        let result = if is_in_doubt { ReadResult::Refused(Refusal::Disk) } else { result };
         self.send_snapshot_reply(session, read, result);
     }
 

@@ -380,12 +380,8 @@ impl Node {
                 rest
             }
             Err(Error::Corrupt { .. }) if self.engine.ensure_healthy().is_ok() => {
-                let snapshot_seq = fetch.view.and_then(|id| self.engine.snapshot_seq(site.replica, id).ok());
-                ExtentContent::new(
-                    site.extent,
-                    ExtentInfo::unknown(snapshot_seq.unwrap_or(position)),
-                    Bytes::new(),
-                )
+                let bound = self.engine.unchanged_after(site.replica, view(fetch.view), site.extent);
+                ExtentContent::new(site.extent, ExtentInfo::unknown(bound.unwrap_or(position)), Bytes::new())
             }
             Err(error @ Error::Io { .. }) => {
                 self.counters.damaged += 1;

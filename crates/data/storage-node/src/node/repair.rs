@@ -5,7 +5,7 @@ use super::pull::{Pull, PullId, Work};
 use super::reads::PendingPlan;
 use super::snapshots::view;
 use super::{Fatal, Node, Output, ReadJob, refusal_or_fatal};
-use quoin_replication::replica::{PullError, Repairer, Verdict};
+use quoin_replication::replica::{PullError, Repairer, Replica, Verdict};
 use quoin_store::{Error, ExtentContent, ExtentOutcome, ExtentPlan};
 use quoin_types::extent::Loss;
 use quoin_types::{Moment, SessionId};
@@ -99,6 +99,13 @@ impl Node {
             Ok(own) => self.pulls.verdict(id, position, own),
             Err(_) => Verdict::Overwritten,
         };
+        // V3: without its entry, it has no checksums to hold the peer's blocks against.
+        if matches!(verdict, Verdict::Store(_))
+            && order.version.is_none()
+            && let Some(persist) = self.replicas.get_mut(&replica).and_then(Replica::copies_from_peer)
+        {
+            self.persist(replica, &persist)?;
+        }
         match verdict {
             Verdict::NotYet => Ok(()),
             Verdict::Overwritten => {

@@ -58,7 +58,7 @@ impl ScrubProgress {
 impl Node {
     /// What to pass to [`Node::resume_scrub`] after a restart. It stays the same between laps.
     pub fn scrub_progress(&self) -> ScrubProgress {
-        let damaged = self.damages.certain().map(|site| DamagedExtent {
+        let damaged = self.damages.certain().map(|(site, _)| DamagedExtent {
             replica: site.replica.0,
             snapshot: site.snapshot.map(|id| id.0),
             extent: site.extent.0,

@@ -1,7 +1,7 @@
 //! Damage on a storage node whose disk is in memory, with the test as its gateway and peer: what is found, what is
 //! reported, and what a repair may store.
 
-use crate::support::messages::start;
+use crate::support::messages::{open, start};
 use crate::support::rig::{GATEWAY, ID, PEER, Rig};
 use crate::support::{OFF, assignment, without_deferring};
 use bytes::Bytes;
@@ -69,6 +69,7 @@ impl Test {
             checksums,
             data,
             prefers_journal: false,
+            lost: 0,
         }));
     }
 
@@ -377,6 +378,25 @@ fn damage_beyond_the_end_of_a_volume_is_reported_once_that_has_grown() {
     };
     assert_eq!(reported_at(EXTENT_BYTES), [0; 3]);
     assert_eq!(reported_at(EXTENT_BYTES + BLOCK_BYTES), [1; 3]);
+}
+
+#[test]
+fn a_lost_block_beyond_the_end_of_a_volume_is_not_reported_even_within_its_last_extent() {
+    let mut test = Test::new(OFF);
+    test.write(0, 16, 7);
+    test.rot_entry(0);
+    test.write(0, 3, 8);
+    test.tick();
+    test.tick();
+    for (blocks, reported) in [(3, 0), (4, 1)] {
+        let kept = Assignment {
+            wanted: Wanted::Kept,
+            volume_bytes: Some(blocks * BLOCK_BYTES),
+            ..assignment(ID, 1024)
+        };
+        test.rig.node.on_assignments(&[kept], test.rig.now).unwrap();
+        assert_eq!([test.rig.node.damaged_extents(), test.rig.node.lacking_blocks().0.len()], [reported; 2]);
+    }
 }
 
 #[test]
@@ -730,4 +750,39 @@ fn a_sector_that_stays_unreadable_is_one_io_error() {
         test.fault_after(15);
     }
     assert_eq!(test.rig.node.disk_errors().io_errors, 1);
+}
+
+#[test]
+fn l5_the_heavy_damage_of_some_copies_does_not_hide_that_of_another() {
+    let mut test = Test::new(OFF);
+    let ids = (1..=24).map(ReplicaId);
+    let all = Vec::from_iter(ids.clone().map(|id| assignment(id, 1024)));
+    test.rig.node.on_assignments(&all, test.rig.now).unwrap();
+    for replica in ids.clone() {
+        if replica != ID {
+            test.rig.say(Message::Open(open(replica, GATEWAY, EPOCH)));
+            test.rig.say(Message::StartEpoch(start(replica, EPOCH)));
+        }
+        for extent in 0..64 {
+            let data = Bytes::from(vec![0; 2 * BLOCK_BYTES as usize]);
+            let (seq, offset, checksums) = (Seq(extent + 1), extent * EXTENT_BYTES, block_checksums(&data));
+            let write = Write {
+                replica,
+                epoch: EPOCH,
+                seq,
+                offset,
+                checksums,
+                data,
+                prefers_journal: false,
+                lost: 0b11,
+            };
+            test.rig.say(Message::Write(write));
+        }
+    }
+    test.until_applied();
+    (0..400).for_each(|_| test.tick_after(Duration::from_secs(1)));
+    let (ranges, has_more) = test.rig.node.lacking_blocks();
+    let with_first_block =
+        ranges.iter().filter(|range| range.first_block == 0).map(|range| ReplicaId(range.replica));
+    assert_eq!((Vec::from_iter(with_first_block), has_more), (Vec::from_iter(ids), true));
 }

@@ -31,6 +31,7 @@ fn cold_replica(step: u64) -> (Rig, CachedDir) {
             checksums,
             data,
             prefers_journal: false,
+            lost: 0,
         }));
     }
     rig.say(Message::Sync(Vec::new()));

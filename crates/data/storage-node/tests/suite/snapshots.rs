@@ -42,6 +42,7 @@ impl Test {
             checksums,
             data,
             prefers_journal: false,
+            lost: 0,
         }));
         self.rig.say(Message::Sync(vec![ID]));
     }

@@ -227,7 +227,7 @@ impl Offline {
                 Some(Cell::Entry(entry)) => entry,
                 Some(Cell::Empty | Cell::Unwritten) => continue,
                 Some(Cell::Lost) | None => {
-                    report.problems.push(Problem::new(Part::Map, damage(None, Harm::Entry)));
+                    report.problems.push(Problem::of_extent(Part::Map, damage(None, Harm::Entry)));
                     continue;
                 }
             };
@@ -243,7 +243,7 @@ impl Offline {
             if let Some(harm) =
                 on_disk.find_map(|(slot, mask)| harm_of_blocks(&data, extent, &entry, slot, mask))
             {
-                report.problems.push(Problem::new(Part::Data, damage(Some(entry.version), harm)));
+                report.problems.push(Problem::of_extent(Part::Data, damage(Some(entry.version), harm)));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The result of the offline check.
 
-use crate::{Error, Identity, Lsn};
+use crate::{Damage, Error, Identity, Lsn};
 use std::fmt;
 use std::io::ErrorKind;
 
@@ -57,11 +57,17 @@ pub struct Problem {
     pub part: Part,
     /// A description for people.
     pub message: String,
+    /// The extent, if the problem is only its damage.
+    pub damage: Option<Damage>,
 }
 
 impl Problem {
     pub(crate) fn new(part: Part, message: impl fmt::Display) -> Self {
-        Self { part, message: message.to_string() }
+        Self { part, message: message.to_string(), damage: None }
+    }
+
+    pub(crate) fn of_extent(part: Part, damage: Damage) -> Self {
+        Self { damage: Some(damage), ..Self::new(part, damage) }
     }
 }
 

@@ -24,7 +24,7 @@ impl Engine {
     /// extents have changed since that snapshot. The answer begins at `offset_bytes` and covers at least one extent. It
     /// ends early if there would be too much to check, or more than [`BLOCK_RUNS_MAX`] runs.
     ///
-    /// A damaged entry counts as data, and as changed, because its content is unknown.
+    /// A damaged entry counts as data, and as changed unless the snapshot shares it.
     pub fn block_runs(
         &self,
         id: ReplicaId,
@@ -50,8 +50,9 @@ impl Engine {
     /// Which extents of a view have a version above `since`. Their blocks are data, zeros or holes, and all others
     /// unchanged. The answer may end early, like that of [`Engine::block_runs`].
     ///
-    /// It also ends before a damaged entry, and is [`Error::Corrupt`] if that is the first. Those who ask decide by it
-    /// where an extent's data is, so a guess would make them read the wrong data (rule N7).
+    /// It also ends before a damaged entry that [may have changed](Engine::unchanged_after), and is [`Error::Corrupt`] if that
+    /// is the first. Those who ask decide by it where an extent's data is, so a guess would make them read the wrong data
+    /// (rule N7).
     pub fn changes(
         &self,
         id: ReplicaId,
@@ -101,6 +102,12 @@ impl Engine {
                 examined += 1;
                 let entry = match self.look_up(map, extent) {
                     Ok(entry) => Some(entry),
+                    Err(Error::Corrupt { .. })
+                        if self.shared_since(map, extent).is_some_and(|seq| seq <= since) =>
+                    {
+                        runs.push(blocks.len() as u32, untouched);
+                        continue;
+                    }
                     Err(Error::Corrupt { .. }) => None,
                     Err(error) => return Err(error),
                 };

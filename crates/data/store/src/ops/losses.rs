@@ -2,7 +2,7 @@
 //! wrong (rules L1, V2).
 
 use crate::engine::Engine;
-use crate::format::entry::{Cell, Entry, Layer};
+use crate::format::entry::{Cell, Entry, Layer, MapId};
 use crate::format::record::Body;
 use crate::journal::append::SlotEffects;
 use crate::maps::layer::LayerMap;
@@ -11,7 +11,7 @@ use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::view::{OldExtent, View};
 use crate::{Error, Lsn};
 use quoin_types::extent::ExtentInfo;
-use quoin_types::{ExtentIndex, ReplicaId};
+use quoin_types::{ExtentIndex, ReplicaId, Seq};
 
 impl Engine {
     /// The entry of an extent in a view, after the last record; `None` if it is damaged.
@@ -31,12 +31,15 @@ impl Engine {
 
     /// The views that use the same entry for an extent as this one, from the oldest to the newest. No map is read.
     pub fn sharing(&self, id: ReplicaId, view: View, extent: ExtentIndex) -> Result<Vec<View>, Error> {
-        let (replica, own) = (self.replica_ref(id)?, self.map_of(id, view)?.layer);
-        let mut views = Vec::new();
+        self.views_sharing(self.map_of(id, view)?, extent)
+    }
+
+    fn views_sharing(&self, of: MapId, extent: ExtentIndex) -> Result<Vec<View>, Error> {
+        let (replica, mut views) = (self.replica_ref(of.replica)?, Vec::new());
         for info in &replica.live.layers {
             views.extend((!info.deleted).then_some(View::Snapshot(info.snapshot)));
             if replica.layer_maps.get(&info.layer).is_some_and(|map| map.holds(extent)) {
-                if own != Layer::LIVE && info.layer >= own {
+                if of.layer != Layer::LIVE && info.layer >= of.layer {
                     return Ok(views);
                 }
                 views.clear();
@@ -44,6 +47,17 @@ impl Engine {
         }
         views.push(View::Live);
         Ok(views)
+    }
+
+    /// L1: a seq after which an extent of a view has not changed, even if its entry is damaged. It is that of the oldest
+    /// snapshot which shares the entry, because a later change would have left that snapshot an entry of its own.
+    pub fn unchanged_after(&self, id: ReplicaId, view: View, extent: ExtentIndex) -> Option<Seq> {
+        self.shared_since(self.map_of(id, view).ok()?, extent)
+    }
+
+    pub(crate) fn shared_since(&self, of: MapId, extent: ExtentIndex) -> Option<Seq> {
+        let View::Snapshot(oldest) = *self.views_sharing(of, extent).ok()?.first()? else { return None };
+        self.snapshot_seq(of.replica, oldest).ok()
     }
 
     /// The first extent from `from` on for which a view may have an entry of its own. A snapshot shares all others with the

@@ -1,4 +1,4 @@
-//! Stores whole extents from a peer, for a resync or to repair a damaged one.
+//! Replaces whole extents: by a peer's, for a resync or a repair, or by a write that has lost some blocks.
 
 use crate::engine::Engine;
 use crate::format::BLOCK;
@@ -14,7 +14,7 @@ use crate::space::slots::Slot;
 use crate::{Error, Lsn};
 use bytes::Bytes;
 use quoin_types::extent::{ExtentInfo, Loss};
-use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
+use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId, Version};
 
 impl Engine {
     /// Replaces an extent by a peer's, except for the blocks in `keep_blocks`, which were written live since the join
@@ -27,6 +27,46 @@ impl Engine {
         id: ReplicaId,
         content: ExtentContent,
         keep_blocks: u16,
+    ) -> Result<Lsn, Error> {
+        self.replace_extent(id, content, keep_blocks, None)
+    }
+
+    /// As [`Engine::write`], for the first blocks of an extent, of which those in `lost` are recorded as lost instead
+    /// (rule F9). The rest of the extent becomes zeros.
+    pub fn write_with_loss(
+        &mut self,
+        id: ReplicaId,
+        seq: Seq,
+        offset_bytes: u64,
+        checksums: &[u32],
+        data: &[u8],
+        lost: u16,
+    ) -> Result<Lsn, Error> {
+        self.check_range(id, offset_bytes, data.len() as u64, EXTENT_BYTES)?;
+        if !offset_bytes.is_multiple_of(EXTENT_BYTES) {
+            return Err(Error::Misaligned { what: "a write with lost blocks" });
+        }
+        let mut info =
+            ExtentInfo { version: seq, zero_mask: !lost, checksums: [0; 16], loss: Loss::of(lost) };
+        let mut intact = Vec::with_capacity(data.len());
+        for (block, (checksum, bytes)) in checksums.iter().zip(data.chunks(BLOCK)).enumerate() {
+            if lost >> block & 1 == 0 {
+                info.zero_mask &= !(1 << block);
+                info.checksums[block] = *checksum;
+                intact.extend_from_slice(bytes);
+            }
+        }
+        let extent = ExtentIndex((offset_bytes / EXTENT_BYTES) as u32);
+        self.replace_extent(id, ExtentContent::new(extent, info, intact.into()), 0, Some(seq))
+    }
+
+    /// `seq` is that of a write. A peer's extent has none.
+    fn replace_extent(
+        &mut self,
+        id: ReplicaId,
+        content: ExtentContent,
+        keep_blocks: u16,
+        seq: Option<Seq>,
     ) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
         self.check_content(id, &content)?;
@@ -41,14 +81,17 @@ impl Engine {
         if keep_blocks != 0 && entry.zero_mask == ALL_ZERO {
             entry.version = entry.version.max(position);
         }
+        if let Some(seq) = seq {
+            entry.version = old.entry.changed_by(seq).version;
+        }
         self.prepare_maps(id, std::iter::once((extent, &old)))?;
-        let effects = self.slot_for(&old, &mut entry)?;
+        let effects = self.slot_for(&old, &mut entry, seq.is_none())?;
         let taken = entry.slot.map(|slot| taken_runs(slot, keep_blocks, absent, data));
         let (mask, runs) = taken.unwrap_or_default();
         let mut changes = Vec::from_iter(self.kept_change(id, extent, &old));
         changes.push(self.partial_change(id, extent, &old, entry, mask));
         let new_slot = entry.slot.filter(|_| effects.taken > 0);
-        self.append(id, None, Body::Extents { changes, runs }, effects)
+        self.append(id, seq, Body::Extents { changes, runs }, effects)
             .inspect_err(|_| self.space.put_back(new_slot))
     }
 
@@ -113,7 +156,12 @@ impl Engine {
     }
 
     /// Chooses the slot of the new entry, if it needs one: the old slot, unless something else uses it, too.
-    fn slot_for(&mut self, old: &OldExtent, entry: &mut Entry) -> Result<SlotEffects, Error> {
+    fn slot_for(
+        &mut self,
+        old: &OldExtent,
+        entry: &mut Entry,
+        is_pulled: bool,
+    ) -> Result<SlotEffects, Error> {
         let freed = Vec::from_iter(old.freed());
         if entry.zero_mask == ALL_ZERO {
             return Ok(SlotEffects { taken: 0, freed });
@@ -123,7 +171,7 @@ impl Engine {
             return Ok(SlotEffects::default());
         }
         self.space.reap();
-        if !self.space.has_room_for_pull() {
+        if is_pulled && !self.space.has_room_for_pull() {
             return Err(Error::NoSpace);
         }
         entry.slot = self.space.take(1, &mut self.statistics)?.first().copied();

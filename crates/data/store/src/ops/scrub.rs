@@ -121,6 +121,16 @@ pub struct Damage {
     pub harm: Harm,
 }
 
+impl Damage {
+    /// Where it begins in its segment.
+    pub fn byte_offset(&self) -> u64 {
+        match self.harm {
+            Harm::Block(block) => u64::from(block.0) * BLOCK as u64,
+            Harm::Entry | Harm::Unreadable => self.extent.byte_offset(),
+        }
+    }
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (replica, extent) = (self.replica, self.extent);

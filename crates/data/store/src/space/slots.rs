@@ -5,6 +5,7 @@
 use crate::bitmap::Bitmap;
 use crate::format::summary::GROUP_WORDS;
 use quoin_types::EXTENT_BYTES;
+use quoin_types::invariant::ensure;
 
 /// The place of one extent in the data file, counted in extents.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -197,7 +198,11 @@ impl Slots {
 
     /// Frees a slot. The caller has ensured E2.
     pub(crate) fn release(&mut self, slot: Slot) {
-        debug_assert!(bit(&self.used, slot.0), "slot {slot:?} was free already");
+        if let Err(broken) =
+            ensure(slot.0 < self.count && bit(&self.used, slot.0), "E2: a slot is freed only once")
+        {
+            return tracing::error!(slot = slot.0, "{broken}");
+        }
         set(&mut self.used, slot.0, false);
         self.changed.insert(slot.0 / GROUP_SLOTS);
         self.free += 1;
@@ -334,6 +339,8 @@ mod tests {
             }
             assert_eq!((slots.take(), slots.free()), (None, 0));
             slots.release(Slot(count / 2));
+            slots.release(Slot(count / 2));
+            assert_eq!((slots.free(), quoin_types::mark::take()[quoin_types::invariant::BROKEN]), (1, 1));
             assert_eq!((slots.take(), slots.take()), (Some(Slot(count / 2)), None));
             assert!(!slots.mark_used(Slot(count)) && !slots.mark_used(Slot(0)));
         }

@@ -282,3 +282,36 @@ fn folds_that_copy_much_wait_for_a_checkpoint() {
     engine.finish_checkpoint(job.run()).unwrap();
     assert!(!engine.must_wait_to_fold());
 }
+
+/// The running node has no use for the source of a copy any more, so its scrub does not read it.
+#[test]
+fn a_block_that_replay_copies_from_a_rotten_slot_is_damage_like_any_other() {
+    let (dir, mut engine) = line_of(1);
+    let (source, good) = (find(&dir, 1), content(&mut engine, View::Live));
+    delete(&mut engine, 1);
+    sync(&mut engine);
+    let image = dir.process_crash();
+    damage(&image, "data", source);
+    let (_, mut engine) = restart(&image);
+    assert_eq!(try_read(&mut engine, ONE, 1, 1), Err(1));
+    assert_eq!((read(&mut engine, ONE, 2, 14), scrub(&mut engine)), (after(1)[2..].to_vec(), vec![0]));
+    engine.put_extent(ONE, good, 0).unwrap();
+    assert_line(&mut engine, 1);
+}
+
+#[test]
+fn a_write_with_lost_blocks_keeps_the_others_and_the_snapshot_through_a_crash() {
+    let (dir, mut engine) = line_of(1);
+    let (checksums, data) = blocks(&[7, 8, 9]);
+    engine.write_with_loss(ONE, Seq(4), 0, &checksums, &data, 0b010).unwrap();
+    sync(&mut engine);
+    let (_, mut engine) = restart(&dir);
+    assert_eq!(
+        [0, 1, 2, 3].map(|block| try_read(&mut engine, ONE, block, 1)),
+        [Ok(vec![7]), Err(1), Ok(vec![9]), Ok(vec![0])]
+    );
+    assert_eq!(
+        (engine.replica(ONE).unwrap().position, read_view(&mut engine, snapshot(1), 0, 16)),
+        (Seq(4), after(0))
+    );
+}

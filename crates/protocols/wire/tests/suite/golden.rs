@@ -38,6 +38,7 @@ fn a_write() {
         checksums: block_checksums(&data),
         data,
         prefers_journal: false,
+        lost: 0,
     };
     expect(&Message::Write(write), include_str!("golden/write.hex"), 4096);
 }
@@ -54,6 +55,7 @@ fn a_write_of_zeros() {
         checksums: block_checksums(&data),
         data,
         prefers_journal: false,
+        lost: 0,
     };
     let without_data = write.without_zeros().unwrap();
     assert_eq!(Write::from(without_data), write);

@@ -183,7 +183,31 @@ fn io_messages() -> impl Strategy<Value = Message> {
     prop_oneof![
         (replica(), epoch(), seq(), offset(), blocks(4), any::<bool>()).prop_map(
             |(replica, epoch, seq, offset, (checksums, data), prefers_journal)| {
-                Message::Write(Write { replica, epoch, seq, offset, checksums, data, prefers_journal })
+                Message::Write(Write {
+                    replica,
+                    epoch,
+                    seq,
+                    offset,
+                    checksums,
+                    data,
+                    prefers_journal,
+                    lost: 0,
+                })
+            }
+        ),
+        (replica(), epoch(), seq(), any::<u16>(), blocks(4), any::<u16>()).prop_map(
+            |(replica, epoch, seq, extent, (checksums, data), lost)| {
+                let (offset, lost) = (u64::from(extent) << 16, lost & ((1 << checksums.len()) - 1) | 1);
+                Message::Write(Write {
+                    replica,
+                    epoch,
+                    seq,
+                    offset,
+                    checksums,
+                    data,
+                    prefers_journal: false,
+                    lost,
+                })
             }
         ),
         (replica(), epoch(), seq(), offset(), 1_u64..1 << 20).prop_map(
@@ -240,14 +264,14 @@ fn compare_messages() -> impl Strategy<Value = Message> {
         (proptest::option::of(seq()), any::<u64>()).prop_map(|(version, content)| Digest { version, content })
     };
     let question = prop::sample::select(vec![Question::Summary, Question::SummaryAndData, Question::Extents]);
-    let compared = (vec(digest(), 0..9), extent(), any::<u32>())
-        .prop_map(|(digests, next, damaged)| Compared { digests, next, damaged });
+    let compared = (vec(digest(), 0..9), extent(), any::<u32>(), any::<bool>()).prop_map(
+        |(digests, next, damaged, is_independent)| Compared { digests, next, damaged, is_independent },
+    );
     prop_oneof![
-        (any::<u64>(), replica(), epoch(), seq(), view(), extent(), 1_u32..=64, question).prop_map(
-            |(id, replica, epoch, at, view, first, count, question)| {
-                Message::Compare(Compare { id, replica, epoch, at, view, first, count, question })
-            }
-        ),
+        (any::<u64>(), replica(), epoch(), seq(), view(), extent(), 1_u32..=64, question, any::<bool>())
+            .prop_map(|(id, replica, epoch, at, view, first, count, question, confirms)| {
+                Message::Compare(Compare { id, replica, epoch, at, view, first, count, question, confirms })
+            }),
         (any::<u64>(), replica(), proptest::result::maybe_ok(compared, refusal()))
             .prop_map(|(id, replica, result)| Message::CompareReply(CompareReply { id, replica, result })),
         (replica(), epoch(), view(), extent(), digest()).prop_map(
@@ -553,6 +577,8 @@ proptest! {
             Message::StartEpoch(start) if start.skips > 0 => 8,
             Message::Sync(replicas) if !replicas.is_empty() => 4 + 8 * replicas.len(),
             Message::Resync(order) => usize::from(order.accepts_loss),
+            Message::Compare(compare) => usize::from(compare.confirms),
+            Message::CompareReply(CompareReply { result: Ok(compared), .. }) => usize::from(compared.is_independent),
             Message::FetchReply(FetchReply { result: Ok(fetched), .. }) if fetched.loss.is_some() => 3,
             _ => 0,
         };
@@ -575,6 +601,8 @@ proptest! {
             Message::Sync(replicas) if replicas.is_empty() => 4,
             Message::Write(write) => usize::from(!write.prefers_journal),
             Message::Resync(order) => usize::from(!order.accepts_loss),
+            Message::Compare(compare) => usize::from(!compare.confirms),
+            Message::CompareReply(CompareReply { result: Ok(compared), .. }) => usize::from(!compared.is_independent),
             Message::FetchReply(FetchReply { result: Ok(fetched), .. }) if !fetched.loss.is_some() => 3,
             Message::ReadReply(reply) | Message::ReadSnapshotReply(reply) => usize::from(reply.times.is_none()),
             Message::Positions(all) if all.replicas.iter().all(|one| one.times.is_none()) => all.replicas.len(),

@@ -9,6 +9,7 @@ use crate::view::paint::{Mood, Paint};
 use crate::view::{self, Report, table};
 use clap::Args;
 use quoin_os::clock;
+use quoin_storage_node_shell::inventory;
 use quoin_store::{Report as Found, check};
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -28,14 +29,16 @@ pub(crate) fn run(args: &CheckArgs, output: Output) -> Result<(), Failure> {
     let start = clock::now();
     let seconds = || clock::now().since(start).as_secs_f64();
     let mut bar = Progress::new(output, "{bar:30} {percent:>3} %, {msg}, {eta} left");
-    let found = check(&offline::open(path)?, &mut |progress| {
+    let dir = offline::open(path)?;
+    let found = check(&dir, &mut |progress| {
         bar.show(progress.done, progress.total, rate(progress.verified_bytes, seconds()));
     });
     drop(bar);
-    let found = found.map_err(|error| offline::failure(path, &error))?;
+    let mut found = found.map_err(|error| offline::failure(path, &error))?;
+    let unused = inventory::drop_unused(&dir, &mut found.problems);
     let seconds = seconds();
-    let json = view::disk::DiskCheck::new(path, &found, seconds);
-    Report::new(render(&found, seconds, Paint::for_stdout()), json).print(output)?;
+    let json = view::disk::DiskCheck::new(path, &found, unused, seconds);
+    Report::new(render(&found, unused, seconds, Paint::for_stdout()), json).print(output)?;
     match found.problems.len() {
         0 => Ok(()),
         count => Err(Failure::new(Kind::Damaged, format!("{}: {}", path.display(), problems(count))).hint(
@@ -54,7 +57,7 @@ fn rate(bytes: u64, seconds: f64) -> String {
     format!("{}, {}/s", Size(bytes), Size(per_second as u64))
 }
 
-fn render(found: &Found, seconds: f64, paint: Paint) -> String {
+fn render(found: &Found, unused: usize, seconds: f64, paint: Paint) -> String {
     let mut lines = Vec::new();
     if let Some(identity) = &found.identity {
         let shutdown = if found.clean { "the last shutdown was clean" } else { "no clean shutdown" };
@@ -69,6 +72,9 @@ fn render(found: &Found, seconds: f64, paint: Paint) -> String {
         ]);
     }
     lines.push(("verified", format!("{} in {seconds:.1} s", rate(found.verified_bytes, seconds))));
+    if unused > 0 {
+        lines.push(("ignored", format!("damage in {unused} extents beyond the end of their volumes")));
+    }
     let result = match found.problems.len() {
         0 => paint.mood(Mood::Good, "no problems found"),
         count => paint.mood(Mood::Bad, &problems(count)),

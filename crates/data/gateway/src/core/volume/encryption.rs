@@ -143,7 +143,7 @@ impl Volume {
                 plain,
             ),
         };
-        Operation::Write { offset, checksums: quoin_wire::block_checksums(&data), data }
+        Operation::Write { offset, checksums: quoin_wire::block_checksums(&data), data, lost: 0 }
     }
 
     /// The plain data of the volume's own blocks, which begin at this byte of the volume.

@@ -1,4 +1,4 @@
-//! A volume with a source: a clone, or a volume that was rolled back or restored (rules F1–F5, F8).
+//! A volume with a source: a clone, or a volume that was rolled back or restored (rules F1–F5, F8, F9).
 //!
 //! An extent that has no version from after the mark is *inherited*, and is read from the source. All others are the
 //! volume's *own*. Nothing about this is stored: the gateway asks a replica, and remembers the answer in [`facts`].
@@ -12,6 +12,7 @@ mod background;
 mod changes;
 mod facts;
 mod fill;
+mod losses;
 mod questions;
 mod reads;
 mod window;
@@ -23,6 +24,7 @@ use super::{LinkTable, Volume};
 use crate::core::SizedSnapshot;
 use background::Background;
 use facts::{Facts, Topic};
+use losses::Remnants;
 use quoin_replication::reader::{self, Answer, SnapshotRef};
 use quoin_replication::writer::{Completion, Failure, Token};
 use quoin_types::collections::{HashMap, HashSet};
@@ -108,6 +110,11 @@ enum Task {
         extents: Range<u64>,
         cause: Cause,
     },
+    /// F9: reads one block for a fill that has met damage. The fill's own task has the token `fetch`.
+    FetchBlock {
+        fetch: Token,
+        offset: u64,
+    },
     /// A write that makes these extents the volume's own, if it completes.
     Claim {
         extents: Range<u64>,
@@ -127,6 +134,8 @@ pub(super) struct Source {
     claims: HashMap<u64, Token>,
     /// The extents that are being fetched for partial changes.
     fetching: HashSet<u64>,
+    /// What each [`Task::Fetch`] has gathered that goes block by block.
+    remnants: HashMap<Token, Remnants>,
     /// Reads and questions of clients that wait, with their requests. Changes wait in `Volume::delayed`, in order.
     waiting: Vec<(u64, Look)>,
     /// What has just failed. It is set only while the pieces that may have waited for it are tried again.
@@ -144,6 +153,7 @@ impl Source {
             tasks: BTreeMap::new(),
             claims: HashMap::default(),
             fetching: HashSet::default(),
+            remnants: HashMap::default(),
             waiting: Vec::new(),
             failed: None,
             is_removed: false,
@@ -175,11 +185,6 @@ impl Source {
             return Ok(Content::Own);
         }
         Ok(if self.fact(Topic::Data, extent)? { Content::Data } else { Content::Hole })
-    }
-
-    /// The content of the first of these extents, and how far it stays the same.
-    fn run(&self, extents: Range<u64>) -> (Range<u64>, Result<Content, Need>) {
-        run_of(extents, |extent| self.content(extent))
     }
 }
 
@@ -342,6 +347,7 @@ impl Volume {
             }
             Task::Read { request, bytes } => self.source_was_read(request, bytes, data, now, links),
             Task::Fetch { extents, cause } => self.fetched(&extents, cause, data, now, links),
+            Task::FetchBlock { fetch, offset } => self.block_was_fetched(fetch, offset, data, now, links),
             Task::Claim { .. } | Task::Flush => unreachable!("only segments are asked for these"),
         }
     }
@@ -362,7 +368,9 @@ impl Volume {
             }
             Task::Flush if outcome.is_ok() => self.fills_were_flushed(now, links),
             Task::Flush => {}
-            Task::Read { .. } | Task::Fetch { .. } => unreachable!("only the source is asked for these"),
+            Task::Read { .. } | Task::Fetch { .. } | Task::FetchBlock { .. } => {
+                unreachable!("only the source is asked for these")
+            }
         }
     }
 

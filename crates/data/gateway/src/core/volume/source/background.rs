@@ -19,7 +19,7 @@ const PATIENCE: u32 = 5;
 /// How many runs of extents the sweep looks at in one event.
 const RUNS_MAX: usize = 1024;
 /// The index of a backup is lost in pages of this many extents.
-const PAGE_EXTENTS: u64 = 256;
+pub(super) const PAGE_EXTENTS: u64 = 256;
 
 /// How far a volume is filled.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -166,6 +166,13 @@ impl Source {
     /// Whether this fact tells the sweep where to go on.
     pub(super) fn sweep_awaits(&self, topic: Topic, extent: u64) -> bool {
         self.spec.fill && topic == self.topic_of_fill() && extent == self.background.cursor
+    }
+
+    /// Whether the sweep would fill this extent next, unless it is the volume's own.
+    pub(super) fn sweep_needs(&self, extent: u64) -> bool {
+        self.spec.fill
+            && extent == self.background.cursor
+            && self.fact(self.topic_of_fill(), extent) == Ok(true)
     }
 
     /// How far the extents are known to lack nothing, from one that lacks nothing.

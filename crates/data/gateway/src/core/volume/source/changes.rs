@@ -4,7 +4,7 @@
 //! of the extent right, by itself: whatever was to follow it may never happen.
 
 use super::facts::Topic;
-use super::{Cause, Content, LinkTable, Need, Source, Task, Volume, bytes_of, extents_of};
+use super::{Cause, Content, LinkTable, Need, Source, Task, Volume, bytes_of, extents_of, run_of};
 use crate::core::volume::{Delayed, DelayedChange};
 use quoin_replication::writer::{Failure, Operation, Token};
 use quoin_types::limits::ERASE_BYTES_MAX;
@@ -33,8 +33,18 @@ impl Source {
     /// The contents of the extents to be zeroed, in runs. Those with the source's data are covered completely.
     fn admits_zero(&self, bytes: &Range<u64>) -> Result<Vec<(Range<u64>, Content)>, Need> {
         let (mut rest, mut runs) = (extents_of(bytes), Vec::new());
+        // Each question about a damaged map takes seconds to fail, and an erasure is right whatever the answer would be.
+        let content = |extent| match self.content(extent) {
+            Err(Need::Fact(topic, _))
+                if self.facts.has_failed(topic, extent)
+                    && partly_covered(bytes).all(|other| other != extent) =>
+            {
+                Ok(Content::Data)
+            }
+            content => content,
+        };
         while !rest.is_empty() {
-            let (run, content) = self.run(rest.clone());
+            let (run, content) = run_of(rest.clone(), content);
             rest.start = run.end;
             runs.push((run, content?));
         }

@@ -61,25 +61,39 @@ impl Volume {
         now: Moment,
         links: &mut LinkTable,
     ) {
-        if let Some(source) = self.source.as_mut().filter(|_| cause == Cause::PartialChange) {
-            source.fetching.remove(&extents.start);
-        }
         match data {
             Ok(mut parts) => {
                 let data = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
                 let data = self.rekey(bytes_of(extents).start, data);
                 self.put_inherited(extents, &data, cause, now, links);
-                self.resume(extents, None, now, links);
+                self.fetch_ended(extents, cause, None, now, links);
             }
-            Err(failure) => {
-                let failure = self.unreadable(failure);
-                self.fill_ended(extents, cause, failure, now, links);
+            Err(failure) if self.is_damage(failure) => {
+                self.fetch_remnants(extents, cause, failure, now, links);
             }
+            Err(failure) => self.fetch_ended(extents, cause, Some(failure), now, links),
         }
     }
 
+    /// The source has answered, and whatever it had is being written.
+    pub(super) fn fetch_ended(
+        &mut self,
+        extents: &Range<u64>,
+        cause: Cause,
+        failure: Option<Failure>,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        if let Some(source) = self.source.as_mut().filter(|_| cause == Cause::PartialChange) {
+            source.fetching.remove(&extents.start);
+        }
+        let Some(failure) = failure else { return self.resume(extents, None, now, links) };
+        let failure = self.unreadable(failure);
+        self.fill_ended(extents, cause, failure, now, links);
+    }
+
     /// Stores the source's data in those of its extents that are still inherited.
-    fn put_inherited(
+    pub(super) fn put_inherited(
         &mut self,
         extents: &Range<u64>,
         data: &Bytes,
@@ -99,27 +113,32 @@ impl Volume {
             let (run, has_data) = run_of(rest.clone(), has_data);
             rest.start = run.end;
             match has_data {
-                Some(has_data) => self.put(run.clone(), has_data.then(|| data_of(&run)), cause, now, links),
+                Some(has_data) => {
+                    self.put(run.clone(), has_data.then(|| (data_of(&run), 0)), cause, now, links);
+                }
                 None => mark!("source.fill_overtaken"),
             }
         }
     }
 
-    /// Replaces whole extents by this data, or else by zeros that take no space.
-    fn put(
+    /// Replaces whole extents by this data, or else by zeros that take no space. A single extent may have lost blocks, which
+    /// come with the data, one bit each.
+    pub(super) fn put(
         &mut self,
         extents: Range<u64>,
-        data: Option<Bytes>,
+        data: Option<(Bytes, u16)>,
         cause: Cause,
         now: Moment,
         links: &mut LinkTable,
     ) {
         let (bytes, (segment, offset, _)) = (bytes_of(&extents), self.place_of(extents.start));
         let operation = match data {
-            Some(mut data) => {
+            Some((mut data, lost)) => {
                 // Blocks beyond the end of the volume could never be trimmed.
                 data.truncate((self.spec.size_bytes - bytes.start) as usize);
-                Operation::Write { offset, checksums: quoin_wire::block_checksums(&data), data }
+                let checksums = quoin_wire::block_checksums(&data);
+                let lost = lost & !u16::MAX.unbounded_shl(checksums.len() as u32);
+                Operation::Write { offset, checksums, data, lost }
             }
             None => Operation::Erase { offset, length: bytes.end - bytes.start },
         };

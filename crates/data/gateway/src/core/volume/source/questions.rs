@@ -84,8 +84,10 @@ impl Volume {
         source.background.wake(now);
         let region = source.facts.region_of(extents.start);
         // The cause may lie beyond the region. The next question will stay within it.
+        let failure = runs.err().filter(|_| extents.end <= region.end);
         let failure =
-            runs.err().filter(|_| extents.end <= region.end).and_then(|failure| self.unreadable(failure));
+            failure.filter(|failure| !self.do_without_answer(topic, extents.start, *failure, now, links));
+        let failure = failure.and_then(|failure| self.unreadable(failure));
         self.resume(&region, failure.map(|failure| (Need::Fact(topic, extents.start), failure)), now, links);
     }
 
