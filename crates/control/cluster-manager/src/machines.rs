@@ -28,9 +28,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.processes
-            .iter()
-            .filter_map(|process| if let Process::Node(id) = process { Some(*id) } else { None })
+        self.processes.iter().filter_map(Process::node)
     }
 
     /// The addresses of its managers.

@@ -8,11 +8,11 @@ pub(crate) mod candidates;
 pub(crate) mod drain;
 pub(crate) mod excluded;
 pub(crate) mod faults;
-pub(crate) mod harm;
 pub(crate) mod lineage;
 mod lost;
 pub(crate) mod members;
 mod movers;
+pub(crate) mod needs;
 mod pairs;
 mod policies;
 pub(crate) mod pools;
@@ -24,11 +24,12 @@ pub(crate) mod restores;
 pub mod series;
 mod standby_groups;
 pub(crate) mod standbys;
+pub(crate) mod standing;
 mod stranded;
 mod unchecked;
 
 use crate::findings::Found;
-use crate::live::{AttachmentReport, Health, Live, Presence};
+use crate::live::{AttachmentReport, Live, Presence};
 use crate::remains::Remains;
 use crate::remark::Remark;
 use quoin_api::v1;
@@ -38,7 +39,7 @@ use quoin_cluster::{
     Retained, Segment, State, Volume, VolumeStage,
 };
 use quoin_types::units::duration::human;
-use quoin_types::{GatewayId, NodeId, ReplicaId, ReplicaRole};
+use quoin_types::{GatewayId, NodeId, ReplicaRole};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -121,10 +122,9 @@ impl View<'_> {
         }
         self.fill_lineage(&mut message, volume);
         let report = self.live.attachment_report(volume);
-        for segment in &mut message.segments {
-            for replica in &mut segment.replicas {
-                self.fill_health(replica, volume, report);
-            }
+        let shown = message.segments.iter_mut().flat_map(|segment| &mut segment.replicas);
+        for (shown, copy) in shown.zip(segments.iter().flat_map(|segment| &segment.replicas)) {
+            self.show_standing(shown, volume, copy);
         }
         if let (Some(attachment), Some(stored)) = (&mut message.attachment, &volume.attachment) {
             self.fill_attachment(attachment, stored, report);
@@ -139,62 +139,6 @@ impl View<'_> {
         let reported = self.live.current_report(volume).and_then(|report| report.comparison.as_deref());
         let permille = reported.filter(|it| stored.running && it.id == stored.id).map_or(0, |it| it.permille);
         Some(v1::Comparison { permille, ..stored })
-    }
-
-    fn fill_health(&self, replica: &mut v1::Replica, volume: &Volume, report: Option<&AttachmentReport>) {
-        let node = NodeId(replica.node);
-        let reported = report.and_then(|report| report.replica(ReplicaId(replica.id)));
-        let is_in_sync = reported.is_some_and(|reported| reported.health == Health::InSync);
-        let silent = volume.attachment.as_ref().map(|at| &at.gateway).filter(|at| self.is_silent(at));
-        // A node that is only cut off from the managers still serves gateways, and only they can tell.
-        let may_serve = (is_in_sync || report.is_none())
-            && (volume.serving().is_some() || (is_in_sync && silent.is_none()))
-            && self.state.nodes().get(&node).is_some_and(|node| node.health.cause() != Some(Cause::Left));
-        let awaits_majority = report.is_some_and(|report| !report.available)
-            && reported.is_some_and(|copy| copy.health == Health::CatchingUp && copy.resync_total_bytes == 0);
-        if replica.state() == v1::ReplicaState::Dropping {
-            replica.set_health(v1::ReplicaHealth::Unknown);
-            replica.detail = format!("no longer needed: waiting for {} to delete it", self.node_name(node));
-        } else if self.state.nodes().get(&node).is_some_and(|node| node.disk.0.as_slice() != replica.disk) {
-            replica.set_health(v1::ReplicaHealth::Missing);
-            replica.detail = format!("it was on the disk that {} has replaced", self.node_name(node));
-        } else if self.presence(node) == Presence::Unreachable && !may_serve {
-            replica.set_health(v1::ReplicaHealth::Missing);
-            replica.detail = format!("{} {}", self.node_name(node), self.absence(node));
-        } else if replica.state() == v1::ReplicaState::Creating {
-            replica.set_health(v1::ReplicaHealth::Unknown);
-            replica.detail = format!("{} has not created it yet", self.node_name(node));
-        } else if let Some(gateway) = silent.filter(|_| is_in_sync || reported.is_none()) {
-            replica.set_health(v1::ReplicaHealth::Unknown);
-            replica.detail = format!("unknown: gateway {gateway} no longer reports");
-        } else if awaits_majority {
-            replica.set_health(v1::ReplicaHealth::Unknown);
-            let obstacle = reported.map(|copy| copy.detail.as_str()).filter(|detail| !detail.is_empty());
-            replica.detail =
-                obstacle.unwrap_or("it answers, but cannot be checked without a majority").to_owned();
-        } else if let Some(reported) = reported {
-            replica.set_health(reported.health.into());
-            replica.resync_done_bytes = reported.resync_done_bytes;
-            replica.resync_total_bytes = reported.resync_total_bytes;
-            replica.resync_bytes_per_second = reported.resync_bytes_per_second;
-            replica.detail.clone_from(&reported.detail);
-            if replica.health() == v1::ReplicaHealth::Missing && replica.detail.is_empty() {
-                replica.detail = format!("{} cannot be reached by the gateway", self.node_name(node));
-            }
-        } else if let Some(fault) = self.fault_of(&self.state.nodes()[&node]).filter(|_| !may_serve) {
-            replica.set_health(v1::ReplicaHealth::Missing);
-            replica.detail = format!("{} {fault}", self.node_name(node));
-        } else {
-            replica.set_health(v1::ReplicaHealth::Unknown);
-            replica.detail = match &volume.attachment {
-                None if self.is_doubted_by(volume, node) => {
-                    "no gateway has checked it since its node started".to_owned()
-                }
-                None if let Some(why) = self.cut_off_from(node) => why,
-                None => "idle: the volume is not attached".to_owned(),
-                Some(at) => format!("gateway {} has not reported on it yet", at.gateway),
-            };
-        }
     }
 
     /// Whether a gateway has stopped reporting without saying that it stops. It may still serve clients.

@@ -20,6 +20,13 @@ pub enum Process {
     Mover(String),
 }
 
+impl Process {
+    /// Its id, if it is a storage node.
+    pub fn node(&self) -> Option<NodeId> {
+        if let Self::Node(id) = self { Some(*id) } else { None }
+    }
+}
+
 /// Where a process runs, as it says itself. What it has not said is empty.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Host {

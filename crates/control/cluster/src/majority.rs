@@ -26,6 +26,11 @@ impl Tally {
         self.spare().is_some()
     }
 
+    /// Whether clients are served: by a majority, or by one of two voters if that may go on alone (rule C3).
+    pub fn serves(self, may_go_alone: bool) -> bool {
+        self.has_majority() || (may_go_alone && self == Self { good: 1, voters: 2 })
+    }
+
     /// How many more voters can be lost; `None` if the majority is lost already.
     pub fn spare(self) -> Option<usize> {
         self.good.checked_sub(quorum::majority(self.voters))

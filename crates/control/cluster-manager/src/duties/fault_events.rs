@@ -29,9 +29,7 @@ impl FaultEvents {
         let View { live, duties, .. } = view;
         let is_rebuilding = || duties.repair.outlook(node.id) == Some(Outlook::Rebuilding);
         let works = || {
-            node.health.is_online()
-                && !duties.probes.has_failed(node)
-                && !duties.probes.is_pending(live, node)
+            node.health.is_online() && !duties.links.has_failed(node) && !duties.links.is_pending(live, node)
         };
         let (recorded, kind, what) = match (view.fault_of(node), self.0.get(&node.id)) {
             (Some(fault), None) => (Some(Recorded::Fault), "node_faulty", fault.to_string()),

@@ -70,13 +70,6 @@ impl Duty for findings::links::Links {
     }
 }
 
-impl Duty for findings::probes::Probes {
-    fn run(&mut self, view: View<'_>) -> Vec<Command> {
-        self.examine(view.state, view.live);
-        Vec::new()
-    }
-}
-
 impl Duty for findings::turns::Turns {
     fn run(&mut self, view: View<'_>) -> Vec<Command> {
         self.examine(view.state, view.live)
@@ -140,7 +133,6 @@ duties! {
     hosts: hosts::Hosts, every Heartbeat;
     upkeep: upkeep::Upkeep, every Heartbeat;
     read_back: read_back::ReadBack, every Heartbeat;
-    probes: findings::probes::Probes, every Heartbeat;
     links: findings::links::Links, every Heartbeat;
     troubles: findings::troubles::Troubles, every Heartbeat;
     setbacks: findings::setbacks::Setbacks, every Heartbeat;
@@ -169,7 +161,6 @@ impl Duties {
             awaited: self.adoption.awaited.as_ref(),
             damage: &self.damage,
             links: &self.links,
-            probes: &self.probes,
             repair: &self.repair,
             setbacks: &self.setbacks,
             survey: self.policies.survey(),

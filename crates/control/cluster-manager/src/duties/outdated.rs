@@ -27,7 +27,7 @@ pub(super) fn next_step(
             let usable = segment.outdated().filter(|copy| !report.has_failed(copy));
             let is_needless = view.knows_damage_of(segment)
                 && !view.may_have_the_only_blocks(volume, segment.voters(), usable);
-            complete.extend(is_needless.then_some(at));
+            complete.extend((is_needless && super::steps::may_drop_copies(volume, segment)).then_some(at));
         } else {
             readmitted.extend(readmit(state, volume, at, segment, report));
         }

@@ -3,6 +3,7 @@
 use super::reached;
 use crate::live::AttachmentReport;
 use crate::view::View;
+use crate::view::standing::{Loss, Standing};
 use quoin_cluster::commands::Shrink;
 use quoin_cluster::{ClusterTime, Command, Replica, Segment, Volume};
 use quoin_types::{ReplicaId, VolumeId};
@@ -38,7 +39,16 @@ impl Pairs {
         if !view.is_in_demand(volume) {
             return Vec::new();
         }
-        let is_gone = |voter: &Replica| is_out_of_reach(view, report, missed, voter);
+        let is_gone = |voter: &Replica| match view.standing(volume, voter) {
+            // A gateway misses a silent node only after seconds. One more heartbeat tells a cut link from a connection that is
+            // just being made.
+            Standing::Gone(Loss::Missed) => {
+                missed.get(&voter.id).is_some_and(|since| view.now().since(*since) >= view.live.interval())
+            }
+            Standing::Gone(Loss::Wiped | Loss::Absent | Loss::FaultyNode) => true,
+            // The last copy must not be one that only its gateway hears.
+            _ => !view.state.is_there(voter),
+        };
         let shrinks =
             volume.segments_at().filter(|(at, _)| report.is_current(*at)).filter_map(|(at, segment)| {
                 let remove = dispensable(view, segment, report, is_gone)?;
@@ -55,16 +65,6 @@ impl Pairs {
     }
 }
 
-/// A gateway misses a silent node only after seconds. One more heartbeat tells a cut link from a connection that is
-/// just being made.
-fn is_out_of_reach(view: View<'_>, report: &AttachmentReport, missed: &Missed, voter: &Replica) -> bool {
-    let lasts = || {
-        missed.get(&voter.id).is_some_and(|since| view.now().since(*since) >= view.live.interval())
-            || view.fault_of(&view.state.nodes()[&voter.node]).is_some()
-    };
-    !view.state.is_there(voter) || (report.misses(voter) && lasts())
-}
-
 /// The one of two voters that is gone, if the other one is whole. The gateway must have lost the one that is gone,
 /// too: then nothing was acknowledged since, because that would have taken both.
 fn dispensable(
@@ -73,13 +73,8 @@ fn dispensable(
     report: &AttachmentReport,
     is_gone: impl Fn(&Replica) -> bool,
 ) -> Option<ReplicaId> {
-    let voters: Vec<&Replica> = segment.voters().collect();
-    let &[one, other] = voters.as_slice() else { return None };
-    let (gone, left) = match (is_gone(one), is_gone(other)) {
-        (true, false) => (one, other),
-        (false, true) => (other, one),
-        _ => return None,
-    };
-    (view.may_be_left_alone(segment, left) && report.is_whole(left) && !report.in_sync(gone))
-        .then_some(gone.id)
+    let (gone, left): (Vec<_>, Vec<_>) = segment.voters().partition(|voter| is_gone(voter));
+    let (&[gone], &[left]) = (gone.as_slice(), left.as_slice()) else { return None };
+    let is_safe = view.may_be_left_alone(segment, left) && report.is_whole(left) && !report.in_sync(gone);
+    is_safe.then_some(gone.id)
 }

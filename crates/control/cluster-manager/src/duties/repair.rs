@@ -32,8 +32,8 @@ impl Duty for Repair {
         self.outage_at = plan.outage.as_ref().map(|_| view.now()).or(self.outage_at);
         self.plan = Some(plan);
         self.failed = failed::replicas(view);
-        let is_away = |node: &&Node| !node.health.is_online() || view.fault_of(node).is_some();
-        self.away = view.state.nodes().values().filter(is_away).map(|node| node.id).collect();
+        self.away =
+            view.state.nodes().values().filter(|it| view.has_failed(it)).map(|node| node.id).collect();
         self.drained =
             view.state.nodes().values().filter(|node| node.is_drained()).map(|node| node.id).collect();
         commands

@@ -67,7 +67,8 @@ impl Duty for Rounds {
 fn begin(view: View<'_>, volume: &Volume, standby: &Standby, pin: &UnclaimedPin) -> Option<Command> {
     let UnclaimedPin { job, ref found, .. } = *pin;
     // Around an election, two leaders may have pinned the same backup.
-    if !standby.is_news(found.id?, found.snapshot, found.created_unix_ms) {
+    let is_news = standby.is_news(found.id?, found.snapshot, found.created_unix_ms);
+    if !is_news && !view.must_repeat(volume, standby, found.id?) {
         return None;
     }
     let round =

@@ -7,12 +7,14 @@ use super::stewards::{Slots, Stewards};
 use super::{Duty, outdated, sources};
 use crate::live::AttachmentReport;
 use crate::view::View;
+use quoin_cluster::ReplicaState;
 use quoin_cluster::commands::{
     CommitSnapshot, EnterJoint, FinishAndKeep, FinishChange, FinishFence, FinishSharedFence,
 };
 use quoin_cluster::majority::Tally;
 use quoin_cluster::{Attachment, ChangeStage, Command, Replica, Segment, SegmentAt, SnapshotState, Volume};
 use quoin_types::VolumeId;
+use quoin_types::invariant::ensure;
 use std::collections::BTreeMap;
 
 /// A run ends when it has this many steps, or has examined this many volumes. The next run continues.
@@ -132,7 +134,9 @@ fn finish(
     report: &AttachmentReport,
 ) -> Option<Command> {
     let joint = volume.segments_at().filter(|(_, segment)| stage(segment) == Some(ChangeStage::Joint));
-    let settled = joint.filter(|(at, segment)| report.is_settled(*at) && view.knows_damage_of(segment));
+    let settled = joint.filter(|(at, segment)| {
+        report.is_settled(*at) && view.knows_damage_of(segment) && may_drop_copies(volume, segment)
+    });
     let must_keep = |segment: &Segment| {
         let leaves =
             |voter: &&Replica| !segment.next_voters().any(|next| next == *voter) && !report.has_failed(voter);
@@ -147,4 +151,12 @@ fn finish(
     }
     let segments = places(others);
     (!segments.is_empty()).then_some(Command::FinishChange(FinishChange { volume, epoch, segments }))
+}
+
+/// The last check before a segment loses all copies but its next voters.
+pub(super) fn may_drop_copies(volume: &Volume, segment: &Segment) -> bool {
+    let existing = Tally::of(segment.next_voters(), |voter| voter.state == ReplicaState::Ready);
+    ensure(existing.has_majority(), "C1: a majority of the copies that stay exists")
+        .inspect_err(|broken| tracing::error!(volume = volume.name, "no copy is dropped: {broken}"))
+        .is_ok()
 }

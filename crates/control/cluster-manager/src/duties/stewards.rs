@@ -69,76 +69,65 @@ impl Impasse {
     }
 }
 
-/// How many more volumes each gateway may take as a steward.
-pub(super) struct Slots {
-    free: BTreeMap<GatewayId, (InstanceId, isize)>,
-    /// How many volumes each gateway fills, trims or compares as their steward.
-    background: BTreeMap<GatewayId, usize>,
-    /// How many wait for a cut link to heal, because nobody needs them. They must not keep out those that are needed.
-    waiting: BTreeMap<GatewayId, isize>,
+/// What each gateway that is online does as a steward.
+pub(super) struct Slots(BTreeMap<GatewayId, Load>);
+
+#[derive(Default)]
+struct Load {
+    instance: InstanceId,
+    volumes: usize,
+    /// Those of them that it fills, trims or compares.
+    background: usize,
+    /// Those that wait for a cut link to heal, because nobody needs them. They must not keep out those that are needed.
+    waiting: usize,
 }
 
 impl Slots {
     pub(super) fn new(view: View<'_>) -> Self {
-        let online = view.live.online_gateways();
-        let mut free: BTreeMap<_, _> =
-            online.map(|(id, report)| (id.clone(), (report.instance, STEWARDED_MAX.cast_signed()))).collect();
-        let mut background = BTreeMap::new();
-        let mut waiting = BTreeMap::new();
-        for (volume, steward) in
-            view.state.tended_volumes().filter_map(|volume| Some((volume, steward_of(volume)?)))
-        {
-            if let Some((_, slots)) =
-                free.get_mut(&steward.gateway).filter(|(process, _)| *process == steward.instance)
+        let idle = |instance| Load { instance, ..Load::default() };
+        let mut all =
+            BTreeMap::from_iter(view.live.online_gateways().map(|(id, it)| (id.clone(), idle(it.instance))));
+        for (volume, steward) in view.state.tended_volumes().filter_map(|it| Some((it, steward_of(it)?))) {
+            if let Some(load) = all.get_mut(&steward.gateway).filter(|load| load.instance == steward.instance)
             {
-                *slots -= 1;
-                if view.continues_on_demand(volume) {
-                    *waiting.entry(steward.gateway.clone()).or_default() += 1;
-                }
-                *background.entry(steward.gateway.clone()).or_default() +=
-                    usize::from(volume.has_background_work() || volume.is_being_compared());
+                load.volumes += 1;
+                load.background += usize::from(volume.has_background_work() || volume.is_being_compared());
+                load.waiting += usize::from(view.continues_on_demand(volume));
             }
         }
-        Self { free, background, waiting }
+        Self(all)
     }
 
     /// Takes a slot for a volume that only has to be filled, trimmed or compared.
     fn take_background(&mut self) -> Option<(GatewayId, InstanceId)> {
-        let busy = std::mem::take(&mut self.background);
-        let has_room = |id: &GatewayId| busy.get(id).is_none_or(|count| *count < BACKGROUND_MAX);
-        let taken = self.take(None, |id, free| free > 0 && has_room(id));
-        self.background = busy;
-        *self.background.entry(taken.as_ref()?.0.clone()).or_default() += 1;
-        taken
+        let taken =
+            self.take(None, |load| load.volumes < STEWARDED_MAX && load.background < BACKGROUND_MAX)?;
+        self.0.get_mut(&taken.0)?.background += 1;
+        Some(taken)
     }
 
     /// Whether a steward that has finished its other work may stay to fill, trim or compare. If not, it no longer counts.
     fn keeps_background(&mut self, gateway: &GatewayId) -> bool {
-        let Some(count) = self.background.get_mut(gateway).filter(|count| **count > BACKGROUND_MAX) else {
-            return true;
-        };
-        *count -= 1;
-        false
+        let overloaded = self.0.get_mut(gateway).filter(|load| load.background > BACKGROUND_MAX);
+        overloaded.map(|load| load.background -= 1).is_none()
     }
 
     /// The next gateway by name, so that all get their turn.
     fn after(&self, gateway: &GatewayId) -> Option<(GatewayId, InstanceId)> {
-        let mut all = self.free.range(gateway..).chain(self.free.range(..gateway));
-        all.find(|(id, _)| *id != gateway).map(|(id, (instance, _))| (id.clone(), *instance))
+        let mut all = self.0.range(gateway..).chain(self.0.range(..gateway));
+        all.find(|(id, _)| *id != gateway).map(|(id, load)| (id.clone(), load.instance))
     }
 
-    /// Takes a slot of the eligible gateway that has the most free ones, if possible not of `avoid`.
+    /// Takes a slot of the first gateway with room that has the fewest volumes, if possible not of `avoid`.
     fn take(
         &mut self,
         avoid: Option<&GatewayId>,
-        is_eligible: impl Fn(&GatewayId, isize) -> bool,
+        has_room: impl Fn(&Load) -> bool,
     ) -> Option<(GatewayId, InstanceId)> {
-        let eligible = self.free.iter_mut().filter(|(id, (_, free))| is_eligible(id, *free));
-        // Ties go to the first name.
-        let best = eligible.rev().max_by_key(|(id, (_, free))| (Some(*id) != avoid, *free));
-        let (id, (instance, free)) = best?;
-        *free -= 1;
-        Some((id.clone(), *instance))
+        let eligible = self.0.iter_mut().filter(|(_, load)| has_room(load));
+        let (id, load) = eligible.min_by_key(|(id, load)| (Some(*id) == avoid, load.volumes))?;
+        load.volumes += 1;
+        Some((id.clone(), load.instance))
     }
 }
 
@@ -188,9 +177,8 @@ impl Stewards {
             _ => return None,
         };
         let is_urgent = fenced.is_some() || volume.rollback.is_some() || volume.is_in_unfinished_group();
-        let waiting = if view.is_in_demand(volume) { slots.waiting.clone() } else { BTreeMap::new() };
-        let is_eligible = |id: &GatewayId, free: isize| is_urgent || free + waiting.get(id).unwrap_or(&0) > 0;
-        match slots.take(avoid.as_ref(), is_eligible) {
+        let busy = |load: &Load| load.volumes - if view.is_in_demand(volume) { load.waiting } else { 0 };
+        match slots.take(avoid.as_ref(), |load| is_urgent || busy(load) < STEWARDED_MAX) {
             Some(next) => Some(assign(volume, next)),
             // The volume stays detached until a gateway can take it.
             None => volume.attachment.as_ref().map(|lost| detach(volume, lost, false)),
@@ -202,7 +190,7 @@ impl Stewards {
             || volume.has_outdated()
             || volume.dirty
             || (view.is_to_be_checked(volume) && !self.checked.contains_key(&volume.id))
-            || has_lost_one_of_two(view, volume);
+            || view.duties.repair.replaceable_pairs().contains(&volume.id);
         let is_in_vain =
             || self.impasses.get(&volume.id).is_some_and(|(then, _)| *then == Impasse::of(view, volume));
         (volume.is_awaited() || view.duties.damage.needs_gateway(volume.id) || (has_work && !is_in_vain()))
@@ -261,7 +249,7 @@ impl Stewards {
             return None;
         }
         // The planner replaces one of two copies only while it sees that both work.
-        let has_lost_one = has_lost_one_of_two(view, volume);
+        let has_lost_one = view.duties.repair.replaceable_pairs().contains(&volume.id);
         if has_lost_one && view.live.is_attaching(volume, &steward.gateway) {
             return None;
         }
@@ -305,9 +293,7 @@ fn steward_of(volume: &Volume) -> Option<&Attachment> {
 
 /// Whether there is no point in waiting for a copy. A steward that did would keep other volumes waiting.
 fn is_out_of_reach(view: View<'_>, volume: &Volume, replica: &Replica) -> bool {
-    !view.state.is_there(replica)
-        || view.fault_of(&view.state.nodes()[&replica.node]).is_some()
-        || view.duties.troubles.is_useless(volume.id, replica.id)
+    view.standing_at_rest(volume, replica).is_gone() || view.duties.troubles.is_useless(volume.id, replica.id)
 }
 
 /// Whether a steward has had enough time, and still lacks a majority that another gateway might reach.
@@ -317,12 +303,6 @@ fn is_cut_off(view: View<'_>, volume: &Volume, steward: &Attachment, report: &At
             && !segment.is_majority(|voter| !report.misses(voter))
     };
     !view.live.is_attaching(volume, &steward.gateway) && volume.served_segments().iter().any(is_cut_off)
-}
-
-/// Whether a volume has to continue with one of two copies before the other can be replaced. That needs a gateway's
-/// report (rule C3).
-fn has_lost_one_of_two(view: View<'_>, volume: &Volume) -> bool {
-    view.duties.repair.replaceable_pairs().contains(&volume.id)
 }
 
 /// Whether a steward without a report on its volume is gone, or has had enough time to send one.

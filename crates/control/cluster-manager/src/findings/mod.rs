@@ -4,7 +4,6 @@
 pub(crate) mod damage;
 mod fault;
 pub(crate) mod links;
-pub(crate) mod probes;
 pub(crate) mod repair;
 pub(crate) mod setbacks;
 pub(crate) mod survey;
@@ -35,7 +34,6 @@ pub(crate) struct Found<'a> {
     pub(crate) awaited: Option<&'a Awaited>,
     pub(crate) damage: &'a damage::Damage,
     pub(crate) links: &'a links::Links,
-    pub(crate) probes: &'a probes::Probes,
     pub(crate) repair: &'a repair::Repair,
     pub(crate) setbacks: &'a setbacks::Setbacks,
     /// `None` until this leader has examined all policies.

@@ -47,9 +47,12 @@ impl<'a> Loss<'a> {
         let managers = Tally::of(voters, |(id, answers)| {
             *answers && view.state.managers().get(id).is_some_and(|manager| !goes(&manager.address))
         });
-        let is_away = |node: &&Node| !node.health.is_online() || view.fault_of(node).is_some();
-        nodes.extend(view.state.nodes().values().filter(is_away).map(|node| node.id));
+        nodes.extend(view.state.nodes().values().filter(|node| view.has_failed(node)).map(|node| node.id));
         Ok(Self { machines, processes, nodes, managers })
+    }
+
+    pub(super) fn stops(&self, process: &Process) -> bool {
+        self.processes.contains(process) || matches!(process, Process::Node(id) if self.nodes.contains(id))
     }
 }
 

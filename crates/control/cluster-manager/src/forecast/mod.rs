@@ -1,6 +1,6 @@
 //! What would happen if some machines failed now, and stayed away.
 //!
-//! [`Harm`] says what stops, as it does for the verdict, and the repair planner says what can be rebuilt. The leader
+//! [`Need::without`] says what stops, as it does for the verdict, and the repair planner says what can be rebuilt. The leader
 //! does nothing else meanwhile, so the work is limited, and the answer says what it leaves out.
 
 mod loss;
@@ -8,15 +8,13 @@ mod loss;
 use crate::machines::Machines;
 use crate::problems::Triage;
 use crate::refused::Refused;
-use crate::view::harm::Harm;
-use crate::view::lineage::inherited;
+use crate::view::needs::{Member, Need};
 use crate::view::{View, millis};
 use loss::Loss;
 use quoin_api::v1::{self, LossEffect};
-use quoin_cluster::majority::halves;
 use quoin_cluster::planner::repair::{Fate, Rehearsal};
-use quoin_cluster::{Process, Replica, Segment, Volume};
-use quoin_types::{GatewayId, NodeId};
+use quoin_cluster::{Process, Segment, Volume};
+use quoin_types::GatewayId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most work for one answer. The unit is a glance at one copy.
@@ -91,15 +89,13 @@ impl Forecast<'_> {
     }
 
     fn effects(&mut self, volume: &Volume) -> BTreeSet<LossEffect> {
-        let is_hit = self.is_hit(volume);
-        let harm = if is_hit { self.harm(volume) } else { None };
-        let stalls = harm.is_some_and(|effect| effect != LossEffect::Damaged);
-        let loses_source = !stalls && self.loses_source(volume);
-        self.answer.stopping += u64::from(stalls || loses_source);
+        let harm = self.harm(volume);
+        let stalls =
+            harm.is_some_and(|effect| ![LossEffect::Damaged, LossEffect::NoSource].contains(&effect));
+        self.answer.stopping += u64::from(harm.is_some_and(|effect| effect != LossEffect::Damaged));
         let mut effects = BTreeSet::from_iter(harm);
-        effects.extend(loses_source.then_some(LossEffect::NoSource));
         effects.extend(self.loses_gateway(volume).then_some(LossEffect::NoGateway));
-        if is_hit && !stalls {
+        if self.is_hit(volume) && !stalls {
             self.rebuild(volume, &mut effects);
         }
         effects
@@ -112,51 +108,33 @@ impl Forecast<'_> {
         outline.nodes.iter().chain(learners).any(|node| self.loss.nodes.contains(node))
     }
 
-    /// The worst that the loss of its own copies would do to a volume.
+    /// The worst that would happen to a volume's data.
     fn harm(&mut self, volume: &Volume) -> Option<LossEffect> {
-        let stops = |node: NodeId| self.loss.nodes.contains(&node);
-        let copies = self.view.state.outline(volume).members;
-        self.work += VOLUME_WORK + copies;
-        let keeps_majority = |segment: &Segment| segment.is_majority(|copy| !stops(copy.node));
-        if self.triage.is_well(volume) && volume.served_segments().iter().all(keeps_majority) {
-            return None;
-        }
-        self.work += COPY_WORK * copies;
-        let is_good = |copy: &v1::Replica| self.view.is_good(volume, copy);
-        let effect = |half: Vec<&v1::Replica>| {
-            let damaged = self.triage.damaged_on(volume);
-            let harm =
-                |has_managers| Harm::of(&half, volume.may_shrink() && has_managers, damaged, is_good, stops);
-            let lost = half.iter().filter(|copy| stops(NodeId(copy.node))).count();
-            match harm(self.loss.managers.has_majority()) {
-                _ if lost == 0 => None,
-                Harm { stalls: false, exposes_damage } => exposes_damage.then_some(LossEffect::Damaged),
-                _ if lost == half.len() => Some(LossEffect::NoCopy),
-                _ if harm(true).stalls => Some(LossEffect::NoMajority),
+        let Self { view, loss, .. } = *self;
+        let keeps_majority = |segment: &Segment| segment.is_majority(|copy| !loss.nodes.contains(&copy.node));
+        let mut work = if volume.restoring().is_some() { VOLUME_WORK } else { 0 };
+        let needs = view.needs(volume, |volume| {
+            if !self.is_hit(volume) {
+                return false;
+            }
+            let is_clear = self.triage.is_well(volume)
+                && !volume.is_changing()
+                && volume.served_segments().iter().all(keeps_majority);
+            work +=
+                VOLUME_WORK + view.state.outline(volume).members * if is_clear { 1 } else { 1 + COPY_WORK };
+            !is_clear
+        });
+        self.work += work;
+        let effect = |need: &Need| {
+            let counts = |member: &Member| member.standing.is_current();
+            let with_managers = need.without(|it| loss.stops(it), counts, volume.may_shrink());
+            let may_go_alone = volume.may_shrink() && loss.managers.has_majority();
+            match need.without(|it| loss.stops(it), counts, may_go_alone) {
+                effect if effect == with_managers => effect,
                 _ => Some(LossEffect::NoManagers),
             }
         };
-        let message = self.view.volume_with(volume, volume.served_segments());
-        message.segments.iter().flat_map(halves).filter_map(effect).min()
-    }
-
-    /// N7: one copy of a source is enough, or one mover for a backup. No client waits for a standby.
-    fn loses_source(&mut self, volume: &Volume) -> bool {
-        let Self { view, loss, .. } = *self;
-        if volume.source.is_none() || volume.standby.is_some() {
-            return false;
-        }
-        if let Some(restore) = volume.restoring() {
-            let movers = view.locate_restore(volume, restore).nodes;
-            self.work += VOLUME_WORK + movers.len() as u64;
-            return movers.iter().all(|mover| loss.processes.contains(&Process::Mover(mover.name.clone())));
-        }
-        let stays = |copy: &Replica| view.state.is_there(copy) && !loss.nodes.contains(&copy.node);
-        view.ancestors(volume).any(|(source, from)| {
-            let is_hit = self.is_hit(from);
-            self.work += 1 + if is_hit { from.segments.len() as u64 } else { 0 };
-            is_hit && inherited(source, from).any(|segment| !segment.voters().any(stays))
-        })
+        needs.iter().filter_map(effect).min()
     }
 
     fn loses_gateway(&self, volume: &Volume) -> bool {

@@ -2,10 +2,9 @@
 
 use crate::live::Presence;
 use crate::view::View;
-use quoin_api::v1::{self, ReplicaHealth, ReplicaRole};
+use crate::view::standing::Standing;
 use quoin_cluster::planner::away::is_expected;
-use quoin_cluster::{Node, Process, Reason, Segment, Volume};
-use quoin_diagnosis::states::is_outdated;
+use quoin_cluster::{Process, Reason, Segment, Volume};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 
@@ -22,27 +21,17 @@ pub(crate) struct Blame {
 }
 
 impl Blame {
-    pub(crate) fn of(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Self {
+    pub(crate) fn of(view: &View<'_>, volume: &Volume) -> Self {
         // A new copy that is being filled is the cure, and not the trouble.
-        let counts = |copy: &v1::Replica| {
-            !matches!(copy.role(), ReplicaRole::Learner | ReplicaRole::Unspecified) || is_outdated(copy)
+        let members = volume.segments.iter().flat_map(Segment::members);
+        let copies = members.filter(|(copy, role)| role.votes() || copy.is_outdated());
+        let standings = BTreeSet::from_iter(copies.map(|(copy, _)| (copy.node, view.standing(volume, copy))));
+        let nodes_with = |is_so: &dyn Fn(NodeId, Standing) -> bool| {
+            let nodes = standings.iter().filter(|(node, standing)| is_so(*node, *standing));
+            Vec::from_iter(BTreeSet::from_iter(nodes.map(|(node, _)| Process::Node(*node))))
         };
-        let nodes_with = |healths: &[ReplicaHealth]| -> Vec<Process> {
-            let copies = message.segments.iter().flat_map(|segment| &segment.replicas);
-            let nodes: BTreeSet<u64> = copies
-                .filter(|copy| counts(copy) && healths.contains(&copy.health()))
-                .map(|copy| copy.node)
-                .collect();
-            nodes.into_iter().map(NodeId).map(Process::Node).collect()
-        };
-        let mut lost = nodes_with(&[ReplicaHealth::Missing, ReplicaHealth::Failed]);
-        let mut faulty = nodes_with(&[
-            ReplicaHealth::Missing,
-            ReplicaHealth::CatchingUp,
-            ReplicaHealth::Unknown,
-            ReplicaHealth::InSync,
-        ]);
-        faulty.retain(|process| matches!(process, Process::Node(id) if view.fault_of(&view.state.nodes()[id]).is_some()));
+        let mut lost = nodes_with(&|_, standing| standing.is_gone());
+        let faulty = nodes_with(&|node, _| view.fault_of(&view.state.nodes()[&node]).is_some());
         lost.extend_from_slice(&faulty);
         if volume.attachment.is_none() {
             lost.extend(cut_off_nodes(view, volume).into_iter().map(Process::Node));
@@ -50,12 +39,8 @@ impl Blame {
         if lost.is_empty() {
             lost.extend(expected_nodes(view, volume).into_iter().map(Process::Node));
         }
-        Self {
-            lost,
-            faulty,
-            behind: nodes_with(&[ReplicaHealth::CatchingUp]),
-            gateway: absent_gateway(view, volume),
-        }
+        let behind = nodes_with(&|_, standing| standing == Standing::Behind);
+        Self { lost, behind, faulty, gateway: absent_gateway(view, volume) }
     }
 
     pub(crate) fn all(&self) -> Vec<Process> {
@@ -64,13 +49,8 @@ impl Blame {
 
     /// Why the volume is not available. If it has its majority, a missing copy is not the reason.
     pub(crate) fn for_stall(&self, lacks_majority: bool) -> Vec<Process> {
-        self.lost
-            .iter()
-            .filter(|_| lacks_majority)
-            .chain(&self.faulty)
-            .chain(&self.gateway)
-            .cloned()
-            .collect()
+        let lost = self.lost.iter().filter(|_| lacks_majority);
+        lost.chain(&self.faulty).chain(&self.gateway).cloned().collect()
     }
 }
 
@@ -79,14 +59,10 @@ fn absent_gateway(view: &View<'_>, volume: &Volume) -> Option<Process> {
     (view.live.gateway_presence(gateway) == Presence::Unreachable).then(|| Process::Gateway(gateway.clone()))
 }
 
-fn has_failed(view: &View<'_>, node: &Node) -> bool {
-    !node.health.is_online() || view.fault_of(node).is_some()
-}
-
 /// The nodes of a volume that some gateways cannot reach, although they have no fault.
 pub(super) fn cut_off_nodes(view: &View<'_>, volume: &Volume) -> BTreeSet<NodeId> {
     let nodes = view.state.outline(volume).nodes.iter().filter(|id| view.has_cut_link(**id));
-    nodes.copied().filter(|id| !has_failed(view, &view.state.nodes()[id])).collect()
+    nodes.copied().filter(|id| !view.has_failed(&view.state.nodes()[id])).collect()
 }
 
 /// C9: the nodes that a volume waits for, because it was made or has grown without them.
@@ -95,7 +71,7 @@ pub(super) fn expected_nodes(view: &View<'_>, volume: &Volume) -> Vec<NodeId> {
     if !view.state.outline(volume).is_weak || !volume.shrunk_segments().any(|(_, it)| is_degraded(it)) {
         return Vec::new();
     }
-    let failed = view.state.nodes().values().filter(|node| has_failed(view, node));
+    let failed = view.state.nodes().values().filter(|node| view.has_failed(node));
     let suitable =
         failed.filter(|node| is_expected(view.state, node) && volume.settings.placement.allows(node));
     suitable.map(|node| node.id).collect()
@@ -104,7 +80,7 @@ pub(super) fn expected_nodes(view: &View<'_>, volume: &Volume) -> Vec<NodeId> {
 /// The nodes of a volume that are absent or do not work. This does not examine its segments.
 pub(super) fn failed_nodes(view: &View<'_>, volume: &Volume) -> Vec<Process> {
     let nodes = view.state.outline(volume).nodes.iter().filter_map(|id| view.state.nodes().get(id));
-    let failed = nodes.filter(|node| has_failed(view, node));
+    let failed = nodes.filter(|node| view.has_failed(node));
     failed.map(|node| Process::Node(node.id)).collect()
 }
 
@@ -112,7 +88,7 @@ pub(super) fn failed_nodes(view: &View<'_>, volume: &Volume) -> Vec<Process> {
 /// would otherwise be hidden.
 pub(super) fn of_unexamined(view: &View<'_>, volumes: &[&Volume]) -> Vec<Process> {
     let failed =
-        view.state.nodes().values().filter(|node| has_failed(view, node) || view.has_cut_link(node.id));
+        view.state.nodes().values().filter(|node| view.has_failed(node) || view.has_cut_link(node.id));
     let failed: BTreeSet<NodeId> = failed.map(|node| node.id).collect();
     let first = |volume: &&Volume| {
         let node = view.state.outline(volume).nodes.iter().find(|node| failed.contains(*node));

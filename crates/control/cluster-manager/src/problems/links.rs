@@ -1,8 +1,7 @@
 //! H3: says in one line which gateways cannot reach which storage nodes.
 
 use super::{Finding, Rank, Subject};
-use crate::findings::links::FAILING_MAX;
-use crate::findings::probes::probers;
+use crate::findings::links::{FAILING_MAX, probers};
 use crate::machines::Machines;
 use crate::remark::Remark;
 use crate::view::{View, excluded::first_few};
@@ -18,9 +17,7 @@ pub(super) fn find(view: &View<'_>, machines: &Machines) -> Option<Finding> {
     let mut cuts: Vec<Cut<'_>> = Vec::new();
     let mut nodes: Vec<&Node> = Vec::new();
     for (id, gateways) in view.duties.links.cuts() {
-        if let Some(node) =
-            view.state.nodes().get(id).filter(|node| node.health.is_online() && view.fault_of(node).is_none())
-        {
+        if let Some(node) = view.state.nodes().get(id).filter(|node| !view.has_failed(node)) {
             cuts.extend(gateways.iter().map(|(gateway, error)| (gateway, node, error.as_str())));
             nodes.push(node);
         }

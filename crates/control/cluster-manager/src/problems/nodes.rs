@@ -58,7 +58,7 @@ fn of_node(view: &View<'_>, node: &Node, message: &v1::Node) -> Vec<Problem> {
             let text = format!("storage node {} has just come online: its copies may be behind", node.name);
             found.push((Rank::Endangered, text.into()));
         }
-        v1::NodeHealth::Online if view.duties.probes.is_unreached(view.live, node) => {
+        v1::NodeHealth::Online if view.duties.links.is_unreached(view.live, node) => {
             let text = format!("storage node {}: no gateway has reached it yet", node.name);
             found.push((Rank::Endangered, text.into()));
         }

@@ -3,13 +3,12 @@
 use crate::machines::Machines;
 use crate::problems::{Blame, Triage, lacks_key};
 use crate::view::View;
-use crate::view::harm::Harm;
-use crate::view::lineage::inherited;
-use quoin_api::v1::{self, Condition, ReplicaHealth};
-use quoin_cluster::majority::{Tally, halves};
-use quoin_cluster::{Process, Segment, Volume, VolumeStage};
+use crate::view::needs::{Kind, Member};
+use crate::view::standing::Standing;
+use quoin_api::v1::{self, Condition, LossEffect};
+use quoin_cluster::majority::Tally;
+use quoin_cluster::{Process, Volume, VolumeStage};
 use quoin_diagnosis::words::capitalised;
-use quoin_types::NodeId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +21,8 @@ const REPAIRED_MAX: usize = 50;
 pub(crate) struct Safety {
     pub(crate) condition: Condition,
     pub(crate) good_copies: u32,
-    /// It would stop if the machine of one of these nodes failed.
-    needed: BTreeSet<NodeId>,
+    /// It would stop if the machine of one of these failed.
+    needed: BTreeSet<Process>,
     /// The processes that account for its condition.
     blamed: Vec<Process>,
     has_lost_blocks: bool,
@@ -66,15 +65,6 @@ fn stranded_clients(view: &View<'_>) -> Option<(Condition, String)> {
     (!waiting.is_empty()).then_some((Condition::Stalled, text))
 }
 
-/// The nodes whose machines have the last copies of something that a volume inherits. N7: one copy is enough for that.
-fn needed_for_sources(view: &View<'_>, volume: &Volume) -> BTreeSet<NodeId> {
-    let last = |segment: &Segment| {
-        let mut nodes = segment.voters().filter(|copy| view.state.is_there(copy)).map(|copy| copy.node);
-        nodes.next().filter(|first| nodes.all(|other| view.state.stop_together(*first, other)))
-    };
-    view.ancestors(volume).flat_map(|(source, from)| inherited(source, from)).filter_map(last).collect()
-}
-
 impl Safety {
     pub(crate) fn of(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> Self {
         let of_copies = if triage.may_endanger(volume) {
@@ -95,27 +85,28 @@ impl Safety {
 
     fn examine(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> Self {
         let message = view.volume_with(volume, volume.served_segments());
-        let is_good = |copy: &v1::Replica| view.is_good(volume, copy);
-        let may_be_good = |copy: &v1::Replica| is_good(copy) || copy.health() == ReplicaHealth::Unknown;
-        let is_there = |copy: &v1::Replica| may_be_good(copy) || copy.health() == ReplicaHealth::CatchingUp;
-        let damaged = triage.damaged_on(volume);
-        let is_sound = |copy: &v1::Replica| is_good(copy) && !damaged.contains(&NodeId(copy.node));
+        let may_count = |member: &Member| member.standing.may_be_current();
         let mut good_copies = u32::MAX;
-        let mut needed = needed_for_sources(view, volume);
+        let mut needed = BTreeSet::new();
         let mut lacks_majority = false;
         let mut is_unknown = volume.comparison.as_ref().is_some_and(|last| !last.undecided.is_empty());
-        for half in message.segments.iter().flat_map(halves) {
-            let count = |counts: &dyn Fn(&v1::Replica) -> bool| Tally::of(half.iter().copied(), counts);
-            let sound = count(&is_sound).good;
-            good_copies = good_copies.min(sound as u32);
-            is_unknown |= !damaged.is_empty() && sound == 0;
-            lacks_majority |= !count(&is_there).has_majority() && !message.continues_on_demand;
-            is_unknown |= count(&may_be_good) != count(&is_good);
-            for node in half.iter().filter(|copy| may_be_good(copy)).map(|copy| NodeId(copy.node)) {
-                let stops = |other| view.state.stop_together(node, other);
-                let harm = Harm::of(&half, view.can_continue_alone(volume), damaged, may_be_good, stops);
-                needed.extend(harm.stalls.then_some(node));
-                is_unknown |= harm.exposes_damage;
+        for need in view.needs(volume, |_| true) {
+            let count = |counts: fn(&Member) -> bool| Tally::of(&need.members, counts);
+            if need.kind == Kind::Voters {
+                let sound = count(|it| it.standing.is_current() && !it.is_damaged).good;
+                good_copies = good_copies.min(sound as u32);
+                lacks_majority |=
+                    !count(|it| !it.standing.is_gone()).has_majority() && !message.continues_on_demand;
+                is_unknown |= count(|it| matches!(it.standing, Standing::Unknown(_))).good > 0
+                    || (sound == 0 && count(|it| it.is_damaged).good > 0);
+            }
+            for Member { process, .. } in need.members.iter().filter(|member| may_count(member)) {
+                let stops = |other: &Process| triage.stop_together(process, other);
+                match need.without(stops, may_count, view.can_continue_alone(volume)) {
+                    Some(LossEffect::Damaged) => is_unknown = true,
+                    Some(_) => _ = needed.insert(process.clone()),
+                    None => {}
+                }
             }
         }
         let is_unavailable = message.attachment.as_ref().is_some_and(|at| !at.available && !at.steward)
@@ -136,7 +127,7 @@ impl Safety {
             _ if needed.is_empty() => Condition::Degraded,
             _ => Condition::AtRisk,
         };
-        let blame = Blame::of(view, volume, &message);
+        let blame = Blame::of(view, volume);
         let blamed =
             if condition == Condition::Stalled { blame.for_stall(lacks_majority) } else { blame.all() };
         Self { condition, good_copies, needed, blamed, has_lost_blocks: !message.lost.is_empty() }
@@ -182,8 +173,7 @@ impl<'a> Census<'a> {
             if condition == Condition::AtRisk && good_copies < volume.settings.replicas {
                 census.lacks_spare = true;
             } else if condition == Condition::AtRisk {
-                let needed: BTreeSet<&str> =
-                    needed.into_iter().map(|node| machines.name_of(&Process::Node(node))).collect();
+                let needed: BTreeSet<&str> = needed.iter().map(|process| machines.name_of(process)).collect();
                 needed.into_iter().for_each(|machine| *census.needed.entry(machine).or_default() += 1);
             }
         }

@@ -3,10 +3,12 @@
 
 use super::{Rank, sources};
 use crate::live::GatewayReport;
+use crate::machines::Machines;
 use crate::view::View;
-use quoin_cluster::{Outline, Volume, VolumeStage};
+use quoin_cluster::{Outline, Process, Volume, VolumeStage};
 use quoin_types::collections::HashSet;
 use quoin_types::{GatewayId, NodeId, VolumeId};
+use std::cell::OnceCell;
 use std::collections::HashMap;
 
 /// What is the same for all volumes.
@@ -14,28 +16,23 @@ pub(crate) struct Triage<'a> {
     absent: HashSet<NodeId>,
     /// Whether a volume that was detached cleanly may have a problem with a node that reports.
     has_doubts: bool,
-    /// The nodes that report damage in each volume.
-    damaged: HashMap<VolumeId, Vec<NodeId>>,
+    /// The volumes in which nodes report damage that is not repaired yet.
+    damaged: HashSet<VolumeId>,
+    machines: OnceCell<Machines>,
     online: HashMap<&'a GatewayId, &'a GatewayReport>,
     view: View<'a>,
 }
 
 impl<'a> Triage<'a> {
     pub(crate) fn new(view: &View<'a>) -> Self {
-        let absent = view
-            .state
-            .nodes()
-            .values()
-            .filter(|node| !node.health.is_online() || view.fault_of(node).is_some());
-        let mut damaged: HashMap<VolumeId, Vec<NodeId>> = HashMap::new();
-        for node in view.state.nodes().values() {
-            for volume in view.live.node_report(node).iter().flat_map(|report| report.damaged_volumes.keys())
-            {
-                damaged.entry(VolumeId(*volume)).or_default().push(node.id);
-            }
-        }
+        let absent = view.state.nodes().values().filter(|node| view.has_failed(node));
+        let reports = view.state.nodes().values().filter_map(|node| view.live.node_report(node));
         Self {
-            damaged,
+            damaged: reports
+                .flat_map(|report| report.damaged_volumes.keys())
+                .map(|id| VolumeId(*id))
+                .collect(),
+            machines: OnceCell::new(),
             has_doubts: view.has_doubts() || !view.duties.links.cuts().is_empty(),
             absent: absent.map(|node| node.id).collect(),
             online: view.live.online_gateways().collect(),
@@ -45,7 +42,7 @@ impl<'a> Triage<'a> {
 
     /// Whether all of a volume's copies are in sync, undamaged and on different machines.
     pub(crate) fn is_well(&self, volume: &Volume) -> bool {
-        self.suspect(volume, self.view.state.outline(volume)).is_none() && self.damaged_on(volume).is_empty()
+        self.suspect(volume, self.view.state.outline(volume)).is_none() && !self.damaged.contains(&volume.id)
     }
 
     /// The volumes that may have a problem, with the rank that it probably has, worst first.
@@ -62,15 +59,21 @@ impl<'a> Triage<'a> {
         self.rank(volume, self.view.state.outline(volume)).is_some_and(|rank| rank < Rank::Notable)
     }
 
-    /// The nodes on which a volume has damage that is not repaired yet.
-    pub(crate) fn damaged_on(&self, volume: &Volume) -> &[NodeId] {
-        self.damaged.get(&volume.id).map_or(&[], Vec::as_slice)
+    /// Whether two processes share a machine.
+    pub(super) fn stop_together(&self, one: &Process, other: &Process) -> bool {
+        if let (Process::Node(one), Process::Node(other)) = (one, other) {
+            return self.view.state.stop_together(*one, *other);
+        }
+        let machines = self.machines.get_or_init(|| Machines::from_reports(self.view.state, self.view.live));
+        machines.name_of(one) == machines.name_of(other)
     }
 
     fn rank(&self, volume: &Volume, outline: &Outline) -> Option<Rank> {
         let has_weak_source =
             self.view.ancestors(volume).any(|(_, from)| self.lacks_copies(self.view.state.outline(from)));
-        let exposed = (has_weak_source || !self.damaged_on(volume).is_empty()).then_some(Rank::Endangered);
+        let needs_mover = volume.restoring().is_some() && volume.standby.is_none();
+        let exposed =
+            (has_weak_source || needs_mover || self.damaged.contains(&volume.id)).then_some(Rank::Endangered);
         [self.suspect(volume, outline), sources::suspect(&self.view, volume), exposed]
             .into_iter()
             .flatten()

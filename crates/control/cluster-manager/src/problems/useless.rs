@@ -24,8 +24,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
             *known = trouble;
         }
     }
-    let nodes = view.state.nodes().values();
-    let nodes = nodes.filter(|node| node.health.is_online() && view.fault_of(node).is_none());
+    let nodes = view.state.nodes().values().filter(|node| !view.has_failed(node));
     let of_node = nodes.filter_map(|node| {
         let (rank, remark) = match (worst.get(&node.id), view.duties.repair.outlook_while_working(node.id)) {
             (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, node, *count, trouble)),

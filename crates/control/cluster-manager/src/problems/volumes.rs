@@ -6,10 +6,11 @@ use super::{
 };
 use crate::live::Presence;
 use crate::remark::Remark;
-use crate::view::harm::Harm;
+use crate::view::needs::{Kind, Need};
+use crate::view::standing::{Doubt, Standing};
 use crate::view::{View, awaited, excluded::first_few};
 use quoin_api::v1;
-use quoin_cluster::majority::{Tally, halves};
+use quoin_cluster::majority::Tally;
 use quoin_cluster::{Process, Volume, VolumeStage};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
@@ -60,8 +61,11 @@ pub(super) fn find<'a>(
 
 fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Finding> {
     let own = |problem: Problem| Subject::Volume(volume.id).has(problem);
-    let blame = Blame::of(view, volume, message);
-    let missing = missing_replicas(view, volume, message);
+    let blame = Blame::of(view, volume);
+    let voters = Vec::from_iter(
+        view.needs(volume, |it| it.id == volume.id).into_iter().filter(|it| it.kind == Kind::Voters),
+    );
+    let missing = missing_replicas(view, volume, message, &voters);
     let lacks_majority = matches!(missing, Some((Rank::Stalled, _)));
     let why_behind = [blame.gateway.as_slice(), blame.behind.as_slice(), blame.lost.as_slice()]
         .into_iter()
@@ -75,9 +79,10 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Find
         losses::remedy(view, volume, message),
         lost_blocks::lost(view, volume, message).map(own),
         lost_blocks::undecided(volume).map(own),
-        behind(view, volume, message).map(|problem| own(problem).because_of(why_behind.unwrap_or_default())),
+        behind(view, volume, message, &voters)
+            .map(|problem| own(problem).because_of(why_behind.unwrap_or_default())),
         cut_off(view, volume).map(|problem| own(problem).because_of(&blame.lost)),
-        on_one_machine(view, volume, message).map(own),
+        on_one_machine(view, volume, &voters).map(own),
         too_few(view, volume).map(|problem| own(problem).because_of(&blame.lost)),
         unavailable(message).map(|problem| own(problem).because_of(&blame.for_stall(lacks_majority))),
         hanging(view, volume).map(|problem| own(problem).because_of(&blame.all())),
@@ -99,18 +104,17 @@ fn fencing(view: &View<'_>, volume: &Volume) -> Option<Problem> {
 
 /// One line per volume, about the segment that has lost the most. In a joint configuration, the former and the next
 /// voters are judged separately.
-fn missing_replicas(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
-    let is_lost = |replica: &v1::Replica| {
-        matches!(replica.health(), v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed)
-    };
-    let halves = message.segments.iter().flat_map(halves);
-    let tallies = halves.map(|half| (Tally::of(&half, |replica| !is_lost(replica)), half));
-    let damaged = tallies.filter(|(tally, _)| tally.lost() > 0);
-    let (tally, worst) = damaged.rev().max_by_key(|(tally, _)| (tally.shortfall(), tally.lost()))?;
+fn missing_replicas(
+    view: &View<'_>,
+    volume: &Volume,
+    message: &v1::Volume,
+    voters: &[Need],
+) -> Option<Problem> {
+    let tallies = voters.iter().map(|need| (Tally::of(&need.members, |it| !it.standing.is_gone()), need));
+    let (tally, worst) =
+        tallies.max_by_key(|(tally, _)| (tally.shortfall(), tally.lost())).filter(|it| it.0.lost() > 0)?;
     let (lost, of) = (tally.lost(), tally.voters);
-    let lost_nodes: BTreeSet<NodeId> =
-        worst.iter().filter(|replica| is_lost(replica)).map(|replica| NodeId(replica.node)).collect();
-    let reasons = reasons(view, &lost_nodes);
+    let reasons = reasons(view, &worst.nodes(Standing::is_gone).collect());
     let (rank, consequence) = match tally.shortfall() {
         _ if message.silent_gateway().is_some() => (Rank::Endangered, "that was the last report".to_owned()),
         0 => (Rank::Endangered, "reads and writes continue".to_owned()),
@@ -132,7 +136,7 @@ fn missing_replicas(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> O
 }
 
 /// One line per volume with copies that are catching up, or whose state is unknown.
-fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
+fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume, voters: &[Need]) -> Option<Problem> {
     let name = &volume.name;
     let Some(attachment) = &volume.attachment else {
         // The state does not say why: a gateway may have failed, but a repair, a salvage or a rebuild leaves this, too.
@@ -145,17 +149,12 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
         );
         return Some((Rank::Endangered, text.into()));
     }
-    let voters = message.segments.iter().flat_map(|segment| &segment.replicas);
-    let voters = voters
-        .filter(|replica| !matches!(replica.role(), v1::ReplicaRole::Learner | v1::ReplicaRole::Unspecified));
-    let (mut catching_up, mut is_unknown) = (BTreeSet::new(), false);
-    for replica in voters {
-        match replica.health() {
-            v1::ReplicaHealth::CatchingUp => drop(catching_up.insert(NodeId(replica.node))),
-            v1::ReplicaHealth::Unknown => is_unknown |= replica.state() == v1::ReplicaState::Ready,
-            _ => {}
-        }
-    }
+    let nodes =
+        |is_so: fn(Standing) -> bool| BTreeSet::from_iter(voters.iter().flat_map(|need| need.nodes(is_so)));
+    let catching_up = nodes(|standing| standing == Standing::Behind);
+    let unchecked = nodes(|it| {
+        matches!(it, Standing::Unknown(Doubt::NoMajority | Doubt::Unreported | Doubt::SilentGateway))
+    });
     if !catching_up.is_empty() {
         let text = format!("volume {name}: its copies on {} are catching up", names(view, &catching_up));
         return Some((Rank::Endangered, text.into()));
@@ -165,26 +164,24 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
         _ => "has not reported on its copies yet",
     };
     let text = format!("volume {name}: gateway {} {what}", attachment.gateway);
-    is_unknown.then_some((Rank::Endangered, text.into()))
+    (!unchecked.is_empty()).then_some((Rank::Endangered, text.into()))
 }
 
 /// One line per volume with several copies of a segment on one machine.
-fn on_one_machine(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
-    let halves = message.segments.iter().flat_map(halves);
-    let worst = halves.filter_map(|half| {
-        let nodes: Vec<NodeId> = half.iter().map(|replica| NodeId(replica.node)).collect();
+fn on_one_machine(view: &View<'_>, volume: &Volume, voters: &[Need]) -> Option<Problem> {
+    let worst = voters.iter().filter_map(|need| {
+        let nodes = Vec::from_iter(need.nodes(|_| true));
         let together = |node: &NodeId| -> BTreeSet<NodeId> {
             nodes.iter().copied().filter(|other| view.state.stop_together(*node, *other)).collect()
         };
         let most = nodes.iter().map(together).max_by_key(BTreeSet::len)?;
         let is_needed =
-            Harm::of(&half, view.can_continue_alone(volume), &[], |_| true, |node| most.contains(&node))
-                .stalls;
+            !Tally::of(&nodes, |node| !most.contains(node)).serves(view.can_continue_alone(volume));
         (most.len() > 1).then_some((is_needed, most, nodes.len()))
     });
     let (is_needed, together, of) =
         worst.max_by_key(|(is_needed, together, _)| (*is_needed, together.len()))?;
-    let (name, count) = (&message.name, together.len());
+    let (name, count) = (&volume.name, together.len());
     let text =
         format!("volume {name}: {count} of {of} copies are on one machine ({}); ", names(view, &together));
     let remark = Remark::suggest(&text, &format!("quoin volume spread {name}"), " moves them apart");

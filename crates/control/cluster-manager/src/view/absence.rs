@@ -130,9 +130,7 @@ impl View<'_> {
         }
         message.maintenance_owner = Some(self.live.maintenance_owner(self.state, &machine.processes));
         let mut nodes = machine.nodes().map(|id| &self.state.nodes()[&id]);
-        let nodes_work = nodes.all(|node| {
-            node.health.is_online() && self.fault_of(node).is_none() && !self.has_cut_link(node.id)
-        });
+        let nodes_work = nodes.all(|node| !self.has_failed(node) && !self.has_cut_link(node.id));
         message.set_state(
             match machine.processes.iter().filter(|process| absences.contains_key(*process)).count() {
                 0 if nodes_work => v1::MachineState::Up,

@@ -67,11 +67,11 @@ impl View<'_> {
                     let free_bytes = if report.has_no_room() { 0 } else { report.free_bytes() };
                     let free_bytes = free_bytes.saturating_add(live.bin_bytes(node.id));
                     let is_suspect =
-                        duties.setbacks.is_recent(node.id, self.now()) || duties.probes.has_failed(node);
+                        duties.setbacks.is_recent(node.id, self.now()) || duties.links.has_failed(node);
                     candidates.suspects.extend(is_suspect.then_some(node.id));
                     let may_stop = live.is_in_maintenance(state, &Process::Node(node.id));
                     candidates.in_maintenance.extend(may_stop.then_some(node.id));
-                    candidates.unprobed += usize::from(duties.probes.is_pending(live, node));
+                    candidates.unprobed += usize::from(duties.links.is_pending(live, node));
                     let replicas_max = report.replica_limit.as_ref().map(|limit| limit.max);
                     candidates.online.push(Candidate { node: node.id, free_bytes, replicas_max });
                 }

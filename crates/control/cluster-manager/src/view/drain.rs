@@ -53,7 +53,7 @@ pub(crate) fn rehearse(view: &View<'_>, node: &Node) -> Option<String> {
     candidates.online.retain(|candidate| candidate.node != node.id);
     let (volume, fate) = duties.repair.with_situation(*view, &candidates, |situation| {
         let mut rehearsal = Rehearsal::new(state, situation, &gone);
-        if node.health.is_online() && view.fault_of(node).is_none() {
+        if !view.has_failed(node) {
             rehearsal.only_move();
         }
         let volumes = state.volumes_on(node.id).map(|(id, _)| &state.volumes()[&id]);
@@ -104,7 +104,7 @@ pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String>
 pub(crate) fn is_dispensable(view: &View<'_>, node: &Node) -> bool {
     let has_others = |(id, segment, _): (SegmentId, &Segment, &Replica)| {
         let volume = &view.state.volumes()[&id.volume];
-        let is_left = |copy: &Replica| copy.node != node.id && view.has_working_node(copy);
+        let is_left = |copy: &Replica| copy.node != node.id && !view.standing_at_rest(volume, copy).is_gone();
         let could_go_alone = |copy: &Replica| is_left(copy) && view.could_go_alone(volume, segment, copy);
         segment.is_majority(is_left)
             || view.state.is_expendable(volume)

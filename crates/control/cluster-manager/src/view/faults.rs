@@ -22,6 +22,11 @@ impl View<'_> {
         self.oldest_fault(node).map(|(fault, _)| fault)
     }
 
+    /// Whether a node is absent or faulty.
+    pub(crate) fn has_failed(&self, node: &Node) -> bool {
+        !node.health.is_online() || self.fault_of(node).is_some()
+    }
+
     /// H3: whether some gateways cannot reach a node. The fault may lie at either end, or between them.
     pub(crate) fn has_cut_link(&self, node: NodeId) -> bool {
         self.duties.links.cuts().contains_key(&node)
@@ -77,7 +82,7 @@ impl View<'_> {
         let hangs = stuck.filter(|time| *time >= self.live.interval() * HANGS_AFTER);
         let hangs = hangs.map(|time| (Fault::DiskHangs(time), time));
         let reads_fail = report.and_then(|report| report.reads_fail).map(|time| (Fault::ReadsFail, time));
-        let unreachable = self.duties.probes.fault_of(node).filter(|_| !self.is_at_cut_cable(node));
+        let unreachable = self.duties.links.fault_of(node).filter(|_| !self.is_at_cut_cable(node));
         [crashes, hangs, reads_fail, unreachable].into_iter().flatten().max_by_key(|(_, age)| *age)
     }
 

@@ -22,6 +22,22 @@ impl View<'_> {
         (0..).zip(volume.served_segments()).flat_map(of_segment).take(RANGES_MAX).collect()
     }
 
+    /// Whether a node reports damage in a volume that is not repaired yet.
+    pub(crate) fn has_damage(&self, volume: &Volume) -> bool {
+        let nodes = self.state.outline(volume).nodes.iter().filter_map(|id| self.state.nodes().get(id));
+        let mut reports = nodes.filter_map(|node| self.live.node_report(node));
+        reports.any(|report| report.damaged_volumes.contains_key(&volume.id.0))
+    }
+
+    /// Whether all copies in reach of some segment have more damage than their nodes can list, so that lost blocks may be
+    /// among it.
+    pub(crate) fn may_hide_lost_blocks(&self, volume: &Volume) -> bool {
+        volume.served_segments().iter().any(|segment| {
+            let mut copies = self.current_copies(volume, segment).peekable();
+            copies.peek().is_some() && copies.all(|copy| self.may_lack_more(volume, copy))
+        })
+    }
+
     /// The copies that are out of reach or behind, in segments that have lost blocks. They may have those.
     pub(crate) fn copies_that_may_help<'v>(&self, volume: &'v Volume) -> Vec<&'v Replica> {
         let of_segment = |segment: &'v Segment| {

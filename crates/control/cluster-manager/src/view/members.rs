@@ -1,13 +1,12 @@
 //! Who is shut out for want of a certificate, and what revoking one more would stop.
 
 use super::View;
-use super::harm::Harm;
+use super::needs::{Member, Need};
 use crate::live::Presence;
 use crate::remark::Remark;
 use crate::view::excluded::first_few;
-use quoin_api::v1;
-use quoin_cluster::majority::halves;
-use quoin_cluster::{Node, Volume};
+use quoin_api::v1::LossEffect;
+use quoin_cluster::{Node, Process, Volume};
 use quoin_types::identity::{Principal, Role};
 use quoin_types::{GatewayId, NodeId};
 use std::collections::BTreeSet;
@@ -132,16 +131,13 @@ impl View<'_> {
     }
 
     fn stalls_without(&self, volume: &Volume, node: NodeId, shut_out: &BTreeSet<NodeId>) -> bool {
-        let is_reliable = |copy: &v1::Replica| {
-            matches!(copy.health(), v1::ReplicaHealth::InSync | v1::ReplicaHealth::Unknown)
-                && !shut_out.contains(&NodeId(copy.node))
+        let counts = |member: &Member| {
+            member.standing.may_be_current() && member.process.node().is_none_or(|id| !shut_out.contains(&id))
         };
-        let message = self.volume_with(volume, volume.served_segments());
         // C3: a revocation takes no manager along, so they can let one of two copies continue.
-        message.segments.iter().flat_map(halves).any(|half| {
-            half.iter().any(|copy| copy.node == node.0)
-                && Harm::of(&half, volume.may_shrink(), &[], is_reliable, |other| other == node).stalls
-        })
+        let effect =
+            |need: &Need| need.without(|other| *other == Process::Node(node), counts, volume.may_shrink());
+        self.needs(volume, |_| true).iter().filter_map(effect).any(|effect| effect != LossEffect::Damaged)
     }
 }
 

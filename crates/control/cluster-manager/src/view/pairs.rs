@@ -45,7 +45,8 @@ impl View<'_> {
 
     /// Whether a volume could continue with one copy, but waits for an absent or faulty node because nobody needs it.
     pub(crate) fn rests_without_majority(&self, volume: &Volume) -> bool {
-        let has_majority = |segment: &Segment| segment.is_majority(|voter| self.has_working_node(voter));
+        let has_majority =
+            |segment: &Segment| segment.is_majority(|voter| !self.standing_at_rest(volume, voter).is_gone());
         volume.may_shrink()
             && !self.is_in_demand(volume)
             && !volume.served_segments().iter().all(has_majority)
@@ -63,7 +64,7 @@ impl View<'_> {
         }
         let report = self.live.current_report(volume);
         let works = |copy: &Replica| {
-            self.has_working_node(copy) && report.is_none_or(|it| !it.misses(copy) && !it.has_failed(copy))
+            !self.standing_at_rest(volume, copy).is_gone() && !self.standing(volume, copy).is_gone()
         };
         let is_fit = |copy: &Replica| works(copy) && report.is_none_or(|report| report.is_whole(copy));
         let has_failed = |copy: &Replica| report.is_some_and(|report| report.has_failed(copy));
@@ -74,9 +75,5 @@ impl View<'_> {
                 it.voters().any(|copy| self.could_go_alone(volume, it, copy) && is_fit(copy))
                     && !it.voters().any(has_failed)
             })
-    }
-
-    pub(super) fn has_working_node(&self, copy: &Replica) -> bool {
-        self.state.is_there(copy) && self.fault_of(&self.state.nodes()[&copy.node]).is_none()
     }
 }

@@ -5,11 +5,11 @@ use super::{View, cluster_id};
 use crate::live::MoverReport;
 use crate::remark::Remark;
 use quoin_api::v1;
+use quoin_cluster::Volume;
 use quoin_cluster::backups::Job;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::AttemptResult;
 use quoin_cluster::restores::Restore;
-use quoin_cluster::{State, Volume};
 use quoin_types::limits::SEGMENT_BYTES_MAX;
 use quoin_types::{NodeId, ReplicaId};
 
@@ -19,7 +19,8 @@ const MOVERS_NAMED: usize = 3;
 const MOVERS_TRIED: usize = 3;
 
 /// The backups that a mover may be asked for.
-pub(crate) fn orders(state: &State, mover: &MoverReport) -> Vec<v1::RestoreOrder> {
+pub(crate) fn orders(view: View<'_>, mover: &MoverReport) -> Vec<v1::RestoreOrder> {
+    let state = view.state;
     let order = |(volume, restore): (&Volume, &Restore)| v1::RestoreOrder {
         id: restore.id.0,
         backup: restore.backup.to_message(),
@@ -30,7 +31,12 @@ pub(crate) fn orders(state: &State, mover: &MoverReport) -> Vec<v1::RestoreOrder
             .filter(|source| source.snapshot == restore.id)
             .and_then(|one| one.mark)
             .to_message(),
-        base: restore.base.and_then(|base| volume.restore(base)?.backup.id).to_message(),
+        // B7: with damage, the copies no longer equal the base, and the mover has to find out where.
+        base: restore
+            .base
+            .filter(|_| !view.has_damage(volume))
+            .and_then(|base| volume.restore(base)?.backup.id)
+            .to_message(),
     };
     state.restores().filter(|(_, restore)| mover.has_open(restore.backup.repository_id)).map(order).collect()
 }
@@ -46,7 +52,7 @@ impl View<'_> {
     }
 
     /// The movers that can serve a restore, best first. Each restore has its own order, which spreads the work.
-    fn movers_for(&self, restore: &Restore) -> Vec<(NodeId, &MoverReport)> {
+    pub(super) fn movers_for(&self, restore: &Restore) -> Vec<(NodeId, &MoverReport)> {
         let mut all: Vec<&MoverReport> = self.live.online_movers().map(|(_, mover)| mover).collect();
         // A gateway keeps a session for each number, so a mover that was restarted should get the one that it had.
         all.sort_by_key(|mover| (&mover.address, std::cmp::Reverse(mover.at)));

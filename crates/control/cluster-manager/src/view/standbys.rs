@@ -81,12 +81,17 @@ impl View<'_> {
             && volume.rollback.is_none()
             && volume.growing_to_bytes.is_none()
             && self.state.has_snapshot_room(volume);
-        (may_begin && standby.is_news(id, newest.snapshot, newest.created_unix_ms)).then(|| {
-            (
-                BackupRef { name: newest.name.clone(), id: Some(id), ..standby.series.clone() },
-                newest.size_bytes,
-            )
-        })
+        let is_news = standby.is_news(id, newest.snapshot, newest.created_unix_ms);
+        let backup = || BackupRef { name: newest.name.clone(), id: Some(id), ..standby.series.clone() };
+        (may_begin && (is_news || self.must_repeat(volume, standby, id)))
+            .then(|| (backup(), newest.size_bytes))
+    }
+
+    /// B7: whether this is the backup that a standby has reached, and it has lost blocks since.
+    pub(crate) fn must_repeat(&self, volume: &Volume, standby: &Standby, backup: Head) -> bool {
+        let is_reached = standby.reached.as_ref().is_some_and(|it| it.backup.id == Some(backup));
+        let has_lost = || self.has_damage(volume) && self.lost_ranges(volume).iter().any(|range| range.live);
+        is_reached && standby.round.is_none() && has_lost()
     }
 
     pub(crate) fn cannot_be_filled(&self, volume: &Volume) -> bool {

@@ -54,7 +54,7 @@ impl View<'_> {
         self.state.nodes().values().any(|node| {
             self.report_if_online(node.id).is_some_and(|report| {
                 (report.more_unchecked && report.unchecked.is_empty())
-                    || (self.duties.probes.is_unreached(self.live, node) && !self.has_cut_link(node.id))
+                    || (self.duties.links.is_unreached(self.live, node) && !self.has_cut_link(node.id))
             })
         })
     }

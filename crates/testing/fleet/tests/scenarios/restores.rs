@@ -304,3 +304,38 @@ fn restored_data_is_never_formatted() {
     pinning(&mut site, new).unwrap();
     assert_eq!(["db", "new"].map(|name| named(&site.fleet, name).content), [Content::HandedOut; 2]);
 }
+
+#[test]
+fn h1_a_volume_that_is_not_restored_yet_needs_a_mover_on_another_machine() {
+    let mut site = with_backup(2);
+    let request = to_new(&site, "new");
+    pinning(&mut site, request).unwrap();
+    site.until(&[0, 1], false, |site| {
+        named(&site.fleet, "new").attachment.is_some() && is_healthy(&site.fleet)
+    });
+    let mut with_movers_on = |machines: [&str; 2]| {
+        for (mover, machine) in site.movers.iter().zip(machines) {
+            site.fleet
+                .call(v1::MoverHeartbeatRequest {
+                    host: Some(v1::Host { machine: machine.to_owned(), name: String::new() }),
+                    ..mover.heartbeat()
+                })
+                .unwrap();
+        }
+        let forecast =
+            site.fleet.call(v1::ForecastLossRequest { names: vec!["machine-1".to_owned()] }).unwrap();
+        let verdict = site.fleet.status(true).verdict.unwrap().text;
+        (forecast.stopping, verdict, maintenance::announce(&mut site.fleet, 1))
+    };
+    let (stopping, verdict, maintenance) = with_movers_on(["machine-1"; 2]);
+    assert_eq!((stopping, verdict.as_str()), (1, "1 volume would stop if machine-1 failed."));
+    assert!(
+        maintenance.as_ref().is_err_and(|why| why.contains("would lose their source")),
+        "{maintenance:?}"
+    );
+    let (stopping, verdict, maintenance) = with_movers_on(["machine-1", "machine-2"]);
+    assert!(
+        stopping == 0 && verdict.starts_with("Your data is safe") && maintenance.is_ok(),
+        "{verdict} {maintenance:?}"
+    );
+}

@@ -8,12 +8,13 @@ use crate::live::Presence;
 use crate::problems;
 use crate::remains::Remains;
 use crate::view::excluded;
+use crate::view::standing::Standing;
 use quoin_api::v1;
 use quoin_cluster::commands::{AbortChange, BeginChange};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move, plan_spread};
 use quoin_cluster::planner::sizes::overfilled;
 use quoin_cluster::{ChangeStage, Refusal, Replica, SegmentAt, SegmentChange, Volume};
-use quoin_types::{NodeId, ReplicaId, SegmentId};
+use quoin_types::SegmentId;
 use std::collections::BTreeMap;
 
 pub(crate) fn move_replica(request: &v1::MoveReplicaRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
@@ -127,20 +128,18 @@ fn changing(volume: &Volume) -> (Vec<SegmentAt>, Vec<SegmentAt>) {
 
 /// How much each copy would be missed, judging by its present health. Of equals, those on disks with damage go first.
 fn worth(cx: &Context<'_>, volume: &Volume) -> impl Fn(&Replica) -> u32 + use<> {
-    let message = cx.view().volume(volume);
-    let replicas = message.segments.iter().flat_map(|segment| &segment.replicas);
-    let worth = |replica: &v1::Replica| match replica.health() {
-        v1::ReplicaHealth::InSync => 3,
-        v1::ReplicaHealth::Unknown | v1::ReplicaHealth::Unspecified => 2,
-        v1::ReplicaHealth::CatchingUp => 1,
-        v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => 0,
+    let view = cx.view();
+    let total = |copy: &Replica| {
+        let worth = match view.standing(volume, copy) {
+            Standing::Current(_) => 3,
+            Standing::Unknown(_) => 2,
+            Standing::Behind => 1,
+            Standing::Gone(_) => 0,
+        };
+        let report = cx.state.nodes().get(&copy.node).and_then(|node| cx.live.node_report(node));
+        let is_intact = report.is_none_or(|report| report.damaged_extents == 0);
+        4 * worth + 2 * u32::from(view.presence(copy.node) != Presence::Unreachable) + u32::from(is_intact)
     };
-    let is_there = |replica: &v1::Replica| cx.view().presence(NodeId(replica.node)) != Presence::Unreachable;
-    let is_intact = |replica: &v1::Replica| {
-        let report = cx.state.nodes().get(&NodeId(replica.node)).and_then(|node| cx.live.node_report(node));
-        report.is_none_or(|report| report.damaged_extents == 0)
-    };
-    let total = |copy| 4 * worth(copy) + 2 * u32::from(is_there(copy)) + u32::from(is_intact(copy));
-    let all: BTreeMap<_, _> = replicas.map(|replica| (ReplicaId(replica.id), total(replica))).collect();
+    let all: BTreeMap<_, _> = volume.replicas().map(|(.., copy)| (copy.id, total(copy))).collect();
     move |replica| all.get(&replica.id).copied().unwrap_or(0)
 }

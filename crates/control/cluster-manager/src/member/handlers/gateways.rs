@@ -216,8 +216,7 @@ pub(crate) fn heartbeat(
                     return Ok(name_refused(by, cx));
                 }
             }
-            cx.duties.probes.record(&gateway, &request.machine, &request.probed, cx.live.now());
-            cx.duties.links.record(cx.state, cx.live, &gateway, &request.probed);
+            cx.duties.links.record(cx.state, cx.live, &gateway, &request.machine, &request.probed);
             cx.live.record_gateway_report(instance_id(&request.instance)?, request);
             cx.live.hear_exposed_files(format_args!("gateway {gateway}"), &request.exposed_files);
             cx.live.record_key_results(&gateway, &request.key_results);
@@ -237,7 +236,7 @@ pub(crate) fn heartbeat(
             known: true,
             // A gateway of version 0.5.0 does not pack its reports without this.
             takes_packed: true,
-            probe: next_probes(&GatewayId(request.gateway.clone()), cx),
+            probe: cx.duties.links.take_assigned(&GatewayId(request.gateway.clone())),
             key_orders: cx.live.key_orders_for(&GatewayId(request.gateway.clone())),
             questions: cx.live.questions_for(Role::Gateway, &request.gateway),
             stamp: Some(cx.live.stamp()),
@@ -246,11 +245,6 @@ pub(crate) fn heartbeat(
             ..heartbeat_reply(cx)
         })),
     }
-}
-
-fn next_probes(gateway: &GatewayId, cx: &mut Context<'_>) -> Vec<v1::Probe> {
-    let of_nodes = cx.duties.probes.take_assigned(gateway);
-    cx.duties.links.add_assigned(gateway, of_nodes)
 }
 
 /// The answer to a gateway that may not use its name, or not yet.

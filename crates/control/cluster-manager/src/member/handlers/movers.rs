@@ -32,7 +32,7 @@ pub(crate) fn heartbeat(
     if cx.trigger != Trigger::Arrived {
         let backup_orders = orders(cx.state, instance);
         let mover = cx.live.movers().get(&instance);
-        let restore_orders = mover.map(|mover| restores::orders(cx.state, mover)).unwrap_or_default();
+        let restore_orders = mover.map(|mover| restores::orders(cx.view(), mover)).unwrap_or_default();
         let look_orders = cx.view().look_orders(instance);
         let reply = v1::HeartbeatReply {
             known: true,

@@ -195,9 +195,9 @@ impl Leaving {
 
     /// Why the machine must not stop now.
     fn obstacle(&self, cx: &Context<'_>) -> Option<String> {
-        let stopping = Stopping::new(cx.view(), &self.nodes);
+        let stopping = Stopping::new(cx.view(), &self.processes());
         let voters = cx.consensus.voters_heard(cx.live.patience(), cx.now);
-        stopping.harms_volumes(|_| true).or_else(|| stopping.stalls_managers(&self.managers, &voters))
+        stopping.harms_volumes(|_| true).or_else(|| stopping.stalls_managers(&voters))
     }
 
     fn command(self, name: &str, owner: String, at: ClusterTime, until: ClusterTime) -> Command {

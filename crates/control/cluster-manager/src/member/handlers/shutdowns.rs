@@ -101,16 +101,14 @@ impl Leaving<'_> {
 
     /// Why the clients of other machines need this one.
     fn harm(&self) -> Option<String> {
-        let (cx, nodes) = (self.cx, self.own.nodes().collect());
+        let cx = self.cx;
         let is_used_elsewhere = |volume: &Volume| {
             let is_here = |gateway| self.own.processes.contains(&Process::Gateway(gateway));
             self.is_used(volume) && volume.serving().is_some_and(|at| !is_here(at.gateway.clone()))
         };
-        let stopping = Stopping::new(cx.view(), &nodes);
+        let stopping = Stopping::new(cx.view(), &self.own.processes);
         let voters = cx.consensus.voters_heard(cx.live.patience(), cx.now);
-        stopping
-            .harms_volumes(is_used_elsewhere)
-            .or_else(|| stopping.stalls_managers(&self.own.managers(), &voters))
+        stopping.harms_volumes(is_used_elsewhere).or_else(|| stopping.stalls_managers(&voters))
     }
 }
 
