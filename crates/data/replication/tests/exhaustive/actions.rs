@@ -1,7 +1,9 @@
 //! The actions that are possible in a state.
 
+use crate::managers;
 use crate::node::Pull;
 use crate::state::{Bounds, GATEWAYS, Gateway, NODES, State};
+use quoin_replication::writer::Segment;
 
 /// One step of a run. Gateways and nodes are given by number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +42,15 @@ pub(crate) enum Action {
         lucky: Option<usize>,
     },
     Heartbeats(usize),
+    /// The managers go to the next planned configuration, or let this node's voter continue alone.
+    Step,
+    GoAlone(usize),
+    Record,
+    /// The gateway learns of the newest configuration.
+    Configure(usize),
+    Revert(usize),
+    Rot(usize),
+    AskForRepair(usize),
     Tick,
 }
 
@@ -56,6 +67,13 @@ pub(crate) fn enabled(state: &State, bounds: &Bounds) -> Vec<Action> {
         actions.push(Action::PowerLossOfAll { lucky: None });
         let unsynced = |node: &usize| state.nodes[*node].get().tail() > 0;
         actions.extend((0..NODES).filter(unsynced).map(|node| Action::PowerLossOfAll { lucky: Some(node) }));
+    }
+    actions.extend(managers::next_step(state, bounds).map(|_| Action::Step));
+    actions.extend(managers::survivor(state, bounds).map(Action::GoAlone));
+    if state.left.records > 0
+        && managers::reporter(state).and_then(Segment::reached) > Some(state.seen.get().reached)
+    {
+        actions.push(Action::Record);
     }
     if state.left.ticks > 0 {
         actions.push(Action::Tick);
@@ -74,6 +92,9 @@ fn gateway_actions(state: &State, bounds: &Bounds, gateway: usize, actions: &mut
         return;
     }
     let Gateway { segment, asked } = part.get();
+    if segment.generation() < state.seen.get().configuration_for(gateway).0 {
+        actions.push(Action::Configure(gateway));
+    }
     // Earlier requests would only wait until it serves, so submitting them then covers the same runs.
     if *asked < bounds.asks[gateway].len() && segment.is_available() {
         actions.push(Action::Submit(gateway));
@@ -110,6 +131,15 @@ fn node_actions(state: &State, node: usize, actions: &mut Vec<Action>) {
     }
     if this.pull.is_some() && state.left.pulls > 0 {
         actions.push(Action::PullBreaks(node));
+    }
+    if state.left.reverts > 0 && state.gateways[1].is_none() && this.has_changed() {
+        actions.push(Action::Revert(node));
+    }
+    if state.left.rots > 0 && this.store.live.lost == 0 {
+        actions.push(Action::Rot(node));
+    }
+    if state.left.repairs > 0 && this.store.live.lost != 0 && this.replica.counts() {
+        actions.push(Action::AskForRepair(node));
     }
     if state.left.crashes > 0 {
         actions.push(Action::Crash(node));

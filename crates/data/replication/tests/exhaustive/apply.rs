@@ -1,9 +1,11 @@
 //! Applies an action to a state.
 
 use crate::actions::Action;
+use crate::check::Seen;
 use crate::machines::{GatewayEvent, Machines, NodeEvent};
+use crate::managers;
 use crate::node::Pull;
-use crate::state::{GATEWAYS, Gateway, NODES, Part, State, gateway_config, instance_of};
+use crate::state::{GATEWAYS, Gateway, Link, NODES, Part, State, gateway_config, instance_of};
 use quoin_replication::writer::Segment;
 use quoin_types::{NodeId, SessionId};
 use quoin_wire::{Heartbeat, Message};
@@ -13,7 +15,11 @@ pub(crate) fn apply(state: &mut State, machines: &mut Machines<'_>, action: Acti
     let left = &mut state.left;
     match action {
         Action::Attach(gateway) => {
-            let segment = Segment::new(gateway_config(machines.bounds, gateway), state.now());
+            if gateway > 0 {
+                state.seen.change(Seen::taken_over);
+            }
+            let segment =
+                Segment::new(gateway_config(machines.bounds, gateway, state.seen.get()), state.now());
             state.gateways[gateway] = Some(Part::new(Gateway { segment, asked: 0 }));
             let bounds = machines.bounds;
             (0..NODES)
@@ -82,12 +88,56 @@ pub(crate) fn apply(state: &mut State, machines: &mut Machines<'_>, action: Acti
             heartbeats(state, gateway);
             Ok(())
         }
+        Action::Step => {
+            let next = managers::next_step(state, machines.bounds).ok_or("no step is possible")?;
+            state.seen.change(|seen| seen.configured(next, machines.bounds));
+            Ok(())
+        }
+        Action::GoAlone(node) => {
+            record(state);
+            let nodes = &state.nodes;
+            state.seen.change(|seen| seen.goes_alone(node, nodes, machines.bounds))
+        }
+        Action::Record => {
+            left.records -= 1;
+            record(state);
+            Ok(())
+        }
+        Action::Configure(gateway) => {
+            let (generation, members) = state.seen.get().configuration_for(gateway);
+            in_gateway(state, machines, gateway, &GatewayEvent::Configure(generation, members))
+        }
+        Action::Revert(node) => {
+            left.reverts -= 1;
+            state.links[0].iter_mut().for_each(|link| *link = Link::default());
+            state.seen.change(|seen| seen.is_set_back = true);
+            in_node(state, machines, node, &NodeEvent::Revert);
+            Ok(())
+        }
+        Action::Rot(node) => {
+            left.rots -= 1;
+            state.seen.change(|seen| seen.rotted += 1);
+            in_node(state, machines, node, &NodeEvent::Rot);
+            Ok(())
+        }
+        Action::AskForRepair(node) => {
+            left.repairs -= 1;
+            in_node(state, machines, node, &NodeEvent::AskForRepair);
+            Ok(())
+        }
         Action::Tick => {
             left.ticks -= 1;
             state.ticks += 1;
             (0..GATEWAYS)
                 .try_for_each(|gateway| in_gateway(state, machines, gateway, &GatewayEvent::TimePasses))
         }
+    }
+}
+
+/// C8: the managers note how far the segment has come.
+fn record(state: &mut State) {
+    if let Some(reached) = managers::reporter(state).and_then(Segment::reached) {
+        state.seen.change(|seen| seen.reached = seen.reached.max(reached));
     }
 }
 
@@ -133,7 +183,7 @@ fn in_gateway(
         }
     }
     state.gateways[gateway] = Some(outcome.gateway.clone());
-    if let Some(reason) = &outcome.failure {
+    if let Some(reason) = outcome.failure.as_ref().filter(|_| !state.seen.get().is_set_back) {
         return Err(format!("a correct voter is reported as failed: {reason}"));
     }
     if !outcome.completions.is_empty() {

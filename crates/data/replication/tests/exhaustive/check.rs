@@ -1,12 +1,15 @@
 //! Records what was seen of a run so far, and checks the rules that hold in every state.
 
-use crate::node::{BLOCKS, Image, Node};
+use crate::managers::{Members, is_majority};
+use crate::node::Node;
 use crate::state::{Ask, Bounds, GATEWAYS, NODES, Part, State};
+use crate::store::{BLOCKS, Image};
 use quoin_replication::writer::{Completion, Failure, Token};
-use quoin_types::{Durability, Epoch, Seq};
+use quoin_types::{Durability, Epoch, Generation, ReplicaRole, Seq, mark};
 use quoin_wire::{EpochStart, Message, Point, StartEpoch};
 
-const MAJORITY: usize = NODES / 2 + 1;
+/// Stands for the snapshot among the numbers of writes.
+const SNAPSHOT: u8 = 0;
 
 /// A set of writes, one bit for each number. 0 stands for the content before the first write.
 type Set = u8;
@@ -64,6 +67,15 @@ pub(crate) struct Seen {
     /// The highest epoch that each node has reported as promised.
     promised: [Epoch; NODES],
     power_lost: bool,
+    /// All that the managers have had, by generation.
+    configurations: Vec<Members>,
+    /// How many of those the first gateway can learn of. A view with a later one also tells it that it is replaced.
+    shown_to_first: usize,
+    /// C8: what they know to have been durable.
+    pub(crate) reached: Point,
+    /// Whether a disk was reverted. Only that much is safe then.
+    pub(crate) is_set_back: bool,
+    pub(crate) rotted: usize,
 }
 
 impl Seen {
@@ -80,6 +92,56 @@ impl Seen {
             open: Vec::new(),
             promised: [Epoch::ZERO; NODES],
             power_lost: false,
+            configurations: vec![bounds.configurations[0]],
+            shown_to_first: usize::MAX,
+            reached: Point::default(),
+            is_set_back: false,
+            rotted: 0,
+        }
+    }
+
+    /// The newest one.
+    pub(crate) fn configuration(&self) -> (Generation, Members) {
+        self.configuration_for(GATEWAYS - 1)
+    }
+
+    /// The newest one that a gateway can learn of.
+    pub(crate) fn configuration_for(&self, gateway: usize) -> (Generation, Members) {
+        let last =
+            self.configurations.len().min(if gateway == 0 { self.shown_to_first } else { usize::MAX }) - 1;
+        (Generation(last as u64), self.configurations[last])
+    }
+
+    pub(crate) fn taken_over(&mut self) {
+        self.shown_to_first = self.configurations.len();
+    }
+
+    pub(crate) fn configured(&mut self, members: Members, bounds: &Bounds) {
+        self.configurations.push(members);
+        if self.configurations.len() >= bounds.configurations.len() {
+            mark::pass("last configuration");
+        }
+    }
+
+    /// C3: the voter that is left has every acknowledged write, and keeps it without power.
+    pub(crate) fn goes_alone(
+        &mut self,
+        left: usize,
+        nodes: &[Part<Node>; NODES],
+        bounds: &Bounds,
+    ) -> Result<(), String> {
+        let mut members = self.configuration().1.map(|role| role.and(Some(ReplicaRole::Learner)));
+        members[left] = Some(ReplicaRole::Voter);
+        self.configured(members, bounds);
+        let kept = if self.eras.len() > 1 { self.durable } else { self.acked };
+        let is_lacking = |number: &u8| {
+            !self.point_of(*number).is_some_and(|it| contains(&nodes[left].get().store.durable, it))
+        };
+        match (1..8).filter(|number| has(kept, *number) && !self.is_set_back).find(is_lacking) {
+            Some(number) => {
+                Err(format!("C3: node {left} goes on alone, but write {number} is not durable there"))
+            }
+            None => Ok(()),
         }
     }
 
@@ -101,41 +163,28 @@ impl Seen {
                 self.open.push((gateway, index, established));
             }
             Ask::Flush => self.open.push((gateway, index, self.acked)),
+            Ask::Snapshot => {}
         }
     }
 
     /// Whether a gateway's message contains something new.
     pub(crate) fn is_news(&self, message: &Message) -> bool {
-        match message {
-            Message::Write(write) => {
-                let given = (Point { epoch: write.epoch, seq: write.seq }, write.data[0]);
-                !self.given.contains(&given)
-            }
-            Message::StartEpoch(_) => true,
-            _ => false,
-        }
+        matches!(message, Message::StartEpoch(_))
+            || numbered(message).is_some_and(|it| !self.given.contains(&it))
     }
 
-    /// A gateway has sent a message.
+    /// A gateway has sent a message with something new.
     pub(crate) fn sent(&mut self, message: &Message, lossy: bool) -> Result<(), String> {
-        match message {
-            Message::Write(write) => {
-                let (point, number) = (Point { epoch: write.epoch, seq: write.seq }, write.data[0]);
-                match self.given.iter().find(|(given, _)| *given == point) {
-                    Some((_, other)) if *other != number => {
-                        Err(format!("{point:?} is given to write {number} and to write {other}"))
-                    }
-                    Some(_) => Ok(()),
-                    None => {
-                        self.given.push((point, number));
-                        self.given.sort_unstable();
-                        Ok(())
-                    }
-                }
-            }
-            Message::StartEpoch(start) => self.starts(start, lossy),
-            _ => Ok(()),
+        if let Message::StartEpoch(start) = message {
+            return self.starts(start, lossy);
         }
+        let Some((point, number)) = numbered(message) else { return Ok(()) };
+        if let Some((_, other)) = self.given.iter().find(|(given, _)| *given == point) {
+            return Err(format!("{point:?} is given to write {number} and to write {other}"));
+        }
+        self.given.push((point, number));
+        self.given.sort_unstable();
+        Ok(())
     }
 
     fn starts(&mut self, start: &StartEpoch, lossy: bool) -> Result<(), String> {
@@ -149,6 +198,9 @@ impl Seen {
             };
         }
         let (history, expect, mixed) = (start.history.clone(), start.expect, start.allow_mixed);
+        if self.reached.seq > Seq::ZERO && !is_in(&history, expect, self.reached) {
+            return Err(format!("C8: {:?} is on record, but not in {start:?}", self.reached));
+        }
         *place = Some(Started { history, expect, mixed, lossy });
         if lossy {
             // Writes that were only accepted may be gone, even if they were read.
@@ -223,14 +275,17 @@ impl Seen {
         self.given.iter().find(|(_, other)| *other == number).map(|(point, _)| *point)
     }
 
-    /// W1: checks that a majority has a write in its state, or has it durably.
+    /// W1: checks that a majority of some configuration has a write in its state, or has it durably. Takeovers show
+    /// whether that was the right one.
     fn is_on_a_majority(&self, nodes: &[Part<Node>; NODES], number: u8, durable: bool) -> Result<(), String> {
         let point = self.point_of(number).ok_or_else(|| format!("W1: write {number} was never sent"))?;
         let image = |node: &Part<Node>| {
             let store = &node.get().store;
             if durable { contains(&store.durable, point) } else { contains(&store.live, point) }
         };
-        if nodes.iter().filter(|node| image(node)).count() >= MAJORITY {
+        if self.is_set_back
+            || self.configurations.iter().any(|members| is_majority(*members, |node| image(&nodes[node])))
+        {
             return Ok(());
         }
         let how = if durable { "durable" } else { "accepted" };
@@ -239,11 +294,16 @@ impl Seen {
 
     /// Checks the rules that hold in every state.
     pub(crate) fn check(&self, state: &State) -> Result<(), String> {
-        self.acknowledged_writes_stay(state)?;
+        if !self.is_set_back {
+            self.acknowledged_writes_stay(state)?;
+        }
+        if state.nodes.iter().filter(|node| node.get().store.live.lost != 0).count() > self.rotted {
+            return Err("L2: a loss has spread, although no source was given up".to_owned());
+        }
         for (index, node) in state.nodes.iter().enumerate() {
             let node = node.get();
             let promise = node.store.durable.meta.promise.epoch.min(node.replica.meta().promise.epoch);
-            if promise < self.promised[index] {
+            if promise < self.promised[index] && !self.is_set_back {
                 return Err(format!("node {index} forgot that it promised epoch {}", self.promised[index]));
             }
             self.is_what_its_history_says(&node.store.live).map_err(|e| format!("node {index}: {e}"))?;
@@ -287,17 +347,25 @@ impl Seen {
         if started.mixed || history.iter().any(guessed) {
             return Ok(());
         }
-        let mut blocks = [0; BLOCKS];
+        let (mut blocks, mut snapshot) = ([0; BLOCKS], None);
         for (at, start) in history.iter().enumerate() {
             let end = history.get(at + 1).map_or(image.position, |next| next.first.previous());
             for seq in start.first.0..=end.0 {
                 let point = Point { epoch: start.epoch, seq: Seq(seq) };
                 let given = self.given.iter().find(|(given, _)| *given == point);
                 let (_, number) = given.ok_or_else(|| format!("nobody gave {point:?} of {image:?}"))?;
-                blocks[self.blocks[*number as usize - 1]] = *number;
+                match *number {
+                    SNAPSHOT => snapshot = Some(blocks),
+                    number => blocks[self.blocks[number as usize - 1]] = number,
+                }
             }
         }
-        if blocks == image.blocks { Ok(()) } else { Err(format!("{image:?} should hold {blocks:?}")) }
+        let is_right = blocks == image.blocks && snapshot == image.snapshot.map(|(_, blocks, _)| blocks);
+        if is_right {
+            Ok(())
+        } else {
+            Err(format!("{image:?} should hold {blocks:?}, and the snapshot {snapshot:?}"))
+        }
     }
 
     /// Checks that replicas with the same history and position have the same content.
@@ -313,6 +381,15 @@ impl Seen {
             }
         }
         Ok(())
+    }
+}
+
+/// The place in the stream that a message gives to a write or to the snapshot.
+fn numbered(message: &Message) -> Option<(Point, u8)> {
+    match message {
+        Message::Write(write) => Some((Point { epoch: write.epoch, seq: write.seq }, write.data[0])),
+        Message::Snapshot(snapshot) => Some((Point { epoch: snapshot.epoch, seq: snapshot.seq }, SNAPSHOT)),
+        _ => None,
     }
 }
 

@@ -5,6 +5,7 @@ use crate::apply::apply;
 use crate::machines::Machines;
 use crate::state::{Bounds, State};
 use quoin_types::collections::HashSet;
+use quoin_types::mark;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -72,6 +73,13 @@ pub(crate) fn explore(bounds: &Bounds) -> Result<Count, String> {
         }
     }
     count.machines = machines.met();
+    // Builds without debug assertions leave the product's marks out.
+    let reached = mark::take();
+    if let Some(missing) =
+        bounds.marks.iter().find(|mark| cfg!(debug_assertions) && !reached.contains_key(*mark))
+    {
+        return Err(format!("no run reaches {missing}"));
+    }
     Ok(count)
 }
 
@@ -99,6 +107,9 @@ fn begin(machines: &mut Machines<'_>) -> Result<State, String> {
         };
         while let Some(action) = enabled(&state, bounds).into_iter().find(goes_well) {
             step(&mut state, machines, action)?;
+        }
+        for node in state.nodes.iter_mut().filter(|_| bounds.faults.reverts > 0) {
+            node.change(|node| node.store.first = Some(node.store.durable.clone()));
         }
     }
     Ok(state)

@@ -2,13 +2,14 @@
 //! fewer states than the whole, so the same steps occur again and again.
 
 use crate::digest::hash_of;
+use crate::managers::{Members, voters};
 use crate::node::{Node, Pull};
 use crate::state::{Ask, Bounds, Gateway, Letter, Part};
 use bytes::Bytes;
 use quoin_replication::writer::{Completion, Credit, Links, Operation, Request, Segment, Token, VoterHealth};
 use quoin_types::collections::HashMap;
-use quoin_types::{BLOCK_BYTES, Moment, NodeId, SessionId};
-use quoin_wire::Message;
+use quoin_types::{BLOCK_BYTES, Generation, Moment, NodeId, SessionId, SnapshotId};
+use quoin_wire::{Message, Refusal};
 use std::rc::Rc;
 
 /// An event at a node.
@@ -21,6 +22,9 @@ pub(crate) enum NodeEvent {
     PullBreaks,
     /// The process ends and starts again. With a number, power was lost and this many records are left.
     Restart(Option<usize>),
+    Revert,
+    Rot,
+    AskForRepair,
 }
 
 /// An event at a gateway.
@@ -29,6 +33,7 @@ pub(crate) enum GatewayEvent {
     SessionUp(usize),
     Submit(usize),
     TimePasses,
+    Configure(Generation, Members),
 }
 
 pub(crate) struct NodeOutcome {
@@ -76,6 +81,9 @@ impl<'a> Machines<'a> {
             NodeEvent::AnswerArrives => (3, 0, 0),
             NodeEvent::PullBreaks => (4, 0, 0),
             NodeEvent::Restart(kept) => (5, kept.map_or(0, |kept| kept.saturating_add(1) as u64), 0),
+            NodeEvent::Revert => (6, 0, 0),
+            NodeEvent::Rot => (7, 0, 0),
+            NodeEvent::AskForRepair => (8, 0, 0),
         };
         let key = hash_of(&(node.hash, event_key, sync_at_once, now));
         let bounds = self.bounds;
@@ -95,6 +103,7 @@ impl<'a> Machines<'a> {
             GatewayEvent::SessionUp(node) => (1, *node as u128),
             GatewayEvent::Submit(index) => (2, *index as u128),
             GatewayEvent::TimePasses => (3, 0),
+            GatewayEvent::Configure(generation, members) => (4, hash_of(&(generation, members))),
         };
         let key = hash_of(&(gateway.hash, number, event_key, now));
         let bounds = self.bounds;
@@ -118,9 +127,12 @@ fn at_node(
             }
             NodeEvent::Sync => node.sync(&mut sent),
             NodeEvent::PeerAnswers(letter) => node.pull = Some(Pull::Answer(letter.get().clone())),
-            NodeEvent::AnswerArrives => node.on_answer(&mut sent),
-            NodeEvent::PullBreaks => node.fail_pull(&mut sent),
+            NodeEvent::AnswerArrives => node.on_answer(now, &mut sent),
+            NodeEvent::PullBreaks => node.fail_pull(Refusal::Behind, &mut sent),
             NodeEvent::Restart(kept) => node.restart(*kept, now, bounds.timing()),
+            NodeEvent::Revert => node.revert(now, bounds.timing()),
+            NodeEvent::Rot => node.store.rot(),
+            NodeEvent::AskForRepair => node.ask_for_repair(&mut sent),
         }
         if sync_at_once && node.needs_sync() {
             node.sync(&mut sent);
@@ -146,7 +158,15 @@ fn at_gateway(
             GatewayEvent::SessionUp(node) => segment.session_up(NodeId(*node as u64), now, &mut outbox),
             GatewayEvent::Submit(index) => {
                 gateway.asked += 1;
-                segment.submit(Token(*index as u64), request(bounds, number, *index), now, &mut outbox);
+                match request(bounds, number, *index) {
+                    Some(request) => segment.submit(Token(*index as u64), request, now, &mut outbox),
+                    None => drop(segment.place_snapshot(SnapshotId(1), now, &mut outbox)),
+                }
+            }
+            GatewayEvent::Configure(generation, members) => {
+                let added = segment.configure(*generation, &voters(*members), now, &mut outbox);
+                let reached = added.into_iter().filter(|node| bounds.reaches(number, node.0 as usize));
+                reached.for_each(|node| segment.session_up(node, now, &mut outbox));
             }
             GatewayEvent::TimePasses => {}
         }
@@ -155,6 +175,7 @@ fn at_gateway(
             segment.allow_serving(now, &mut outbox);
         }
         segment.check_invariants();
+        assert_eq!(segment.broken(), None);
         let completions: Vec<Completion> = segment.completions().collect();
         let failure = segment.status().into_iter().find_map(|voter| match voter.health {
             VoterHealth::Failed(reason) => Some(reason),
@@ -196,6 +217,7 @@ fn on_message(segment: &mut Segment, message: Message, now: Moment, links: &mut 
         Message::Refused(refused) => segment.on_refused(&refused, now, links),
         Message::ReadReply(reply) => segment.on_read_reply(reply, now, links),
         Message::ResyncReport(report) => segment.on_resync_report(&report, now, links),
+        Message::Damaged(damaged) => segment.on_damaged(&damaged, links),
         Message::HeartbeatReply(reply) => {
             let stamp = Moment::from_nanos(reply.stamp);
             reply.granted.iter().for_each(|(replica, _)| segment.on_lease(*replica, stamp, now, links));
@@ -204,17 +226,19 @@ fn on_message(segment: &mut Segment, message: Message, now: Moment, links: &mut 
     }
 }
 
-fn request(bounds: &Bounds, gateway: usize, index: usize) -> Request {
+/// `None` for a snapshot.
+fn request(bounds: &Bounds, gateway: usize, index: usize) -> Option<Request> {
     let offset = |block: usize| block as u64 * BLOCK_BYTES;
-    match bounds.asks[gateway][index] {
+    Some(match bounds.asks[gateway][index] {
+        Ask::Snapshot => return None,
         ask @ (Ask::Write(block) | Ask::Durable(block)) => {
             let data = Bytes::copy_from_slice(&[bounds.write_number(gateway, index)]);
-            let operation = Operation::Write { offset: offset(block), checksums: Vec::new(), data };
+            let operation = Operation::Write { offset: offset(block), checksums: Vec::new(), data, lost: 0 };
             Request::Replicate { operation, durable: matches!(ask, Ask::Durable(_)) }
         }
         Ask::Flush => Request::Flush,
         Ask::Read(block) => {
             Request::Read { offset: offset(block), length: BLOCK_BYTES as u32, in_order: false }
         }
-    }
+    })
 }

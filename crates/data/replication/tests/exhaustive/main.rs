@@ -1,5 +1,5 @@
-//! Explores every run of the real state machines within small bounds: three replicas, two gateways of which the second
-//! takes over, a few writes and reads, and a fault or two.
+//! Explores every run of the real state machines within small bounds: up to three replicas, two gateways of which the
+//! second takes over, a few requests, a change of voters, and a fault or two.
 //!
 //! Each session keeps its order and is independent of the others. In every state, every possible action is tried, and
 //! known states are not explored again. `cargo xtask test --group exhaustive` explores larger bounds.
@@ -12,8 +12,10 @@ mod check;
 mod digest;
 mod explore;
 mod machines;
+mod managers;
 mod node;
 mod state;
+mod store;
 
 use state::Bounds;
 
@@ -35,6 +37,26 @@ fn run(all: &[Bounds]) {
 #[test]
 fn every_run_within_small_bounds() {
     run(&bounds::SMALL);
+}
+
+#[test]
+fn every_run_of_two_voters() {
+    run(&bounds::PAIRS);
+}
+
+#[test]
+fn every_run_with_a_change_of_voters() {
+    run(&bounds::CHANGES);
+}
+
+#[test]
+fn every_run_with_a_snapshot() {
+    run(&bounds::SNAPSHOTS);
+}
+
+#[test]
+fn every_run_with_a_lost_block() {
+    run(&bounds::LOSSES);
 }
 
 #[test]

@@ -1,86 +1,15 @@
-//! A storage node around the real `Replica` and `Puller`, with its disk. It is the node of `tests/cluster` without
-//! delays: what takes time there is a separate action here, or happens at once if the bounds say so. Blocks have one
-//! byte, so that millions of nodes can be cloned and hashed.
+//! A storage node around the real `Replica`, `Puller` and `Repairer`. It is the node of `tests/cluster` without delays:
+//! what takes time there is a separate action here, or happens at once if the bounds say so.
 
+use crate::store::{Image, Record, Store};
 use bytes::Bytes;
 use quoin_replication::Timing;
-use quoin_replication::replica::{Persist, PulledExtent, Puller, Replica, ReplicaMeta, Take};
+use quoin_replication::replica::{Persist, PullError, Puller, Repairer, Replica, ReplicaMeta, Take, Verdict};
+use quoin_types::extent::{ExtentInfo, Loss};
 use quoin_types::{
-    BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SessionId,
+    BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SessionId, SnapshotId,
 };
 use quoin_wire::*;
-
-/// The number of blocks in use, all in the segment's only extent.
-pub(crate) const BLOCKS: usize = 2;
-
-/// The state of the disk after the journal is applied. A block's value is the number of the last write to it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Image {
-    pub(crate) blocks: [u8; BLOCKS],
-    pub(crate) version: Seq,
-    pub(crate) meta: ReplicaMeta,
-    pub(crate) position: Seq,
-}
-
-#[derive(Clone, Debug)]
-enum Record {
-    Write { seq: Seq, block: usize, value: u8 },
-    Meta(Persist),
-    Pulled(PulledExtent),
-}
-
-impl Image {
-    fn apply(&mut self, record: &Record) {
-        match record {
-            Record::Write { seq, block, value } => {
-                self.blocks[*block] = *value;
-                (self.version, self.position) = (*seq, *seq);
-            }
-            Record::Meta(persist) => {
-                self.meta = persist.meta.clone();
-                self.position = persist.position.unwrap_or(self.position);
-            }
-            Record::Pulled(pulled) => {
-                for (block, value) in self.blocks.iter_mut().enumerate() {
-                    if pulled.keep_blocks & (1 << block) == 0 {
-                        *value = pulled.checksums[block] as u8;
-                    }
-                }
-                let kept = if pulled.keep_blocks == 0 { Seq::ZERO } else { self.version };
-                self.version = kept.max(pulled.version);
-            }
-        }
-    }
-}
-
-/// The tail of the journal that is accepted but not durable, and the images at its two ends.
-#[derive(Clone, Debug)]
-pub(crate) struct Store {
-    pub(crate) durable: Image,
-    pub(crate) live: Image,
-    tail: Vec<Record>,
-}
-
-impl Store {
-    fn append(&mut self, record: Record) {
-        self.live.apply(&record);
-        self.tail.push(record);
-    }
-
-    fn make_durable(&mut self) -> Seq {
-        self.tail.clear();
-        self.durable = self.live.clone();
-        self.durable.position
-    }
-
-    /// Loses power: only this many records of the tail are left.
-    fn lose_after(&mut self, kept: usize) {
-        self.tail.truncate(kept);
-        self.tail.iter().for_each(|record| self.durable.apply(record));
-        self.live = self.durable.clone();
-        self.tail.clear();
-    }
-}
 
 /// The message on its way between this node and the peer that it pulls from. There is only one at a time.
 #[derive(Clone, Debug)]
@@ -97,6 +26,7 @@ pub(crate) struct Node {
     pub(crate) replica: Replica,
     pub(crate) store: Store,
     puller: Option<Puller>,
+    repairer: Option<Repairer>,
     pub(crate) pull: Option<Pull>,
     /// Answers that go out with the next sync.
     waiting: Vec<Sent>,
@@ -106,13 +36,11 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn new(id: ReplicaId, timing: Timing) -> Self {
-        let meta = ReplicaMeta::default();
-        let image =
-            Image { blocks: [0; BLOCKS], version: Seq::ZERO, meta: meta.clone(), position: Seq::ZERO };
         Self {
-            replica: Replica::create(id, meta, timing),
-            store: Store { durable: image.clone(), live: image, tail: Vec::new() },
+            replica: Replica::create(id, ReplicaMeta::default(), timing),
+            store: Store::default(),
             puller: None,
+            repairer: None,
             pull: None,
             waiting: Vec::new(),
             other_boot: false,
@@ -132,7 +60,7 @@ impl Node {
     pub(crate) fn restart(&mut self, kept: Option<usize>, now: Moment, timing: Timing) {
         self.store.lose_after(kept.unwrap_or(usize::MAX));
         self.other_boot |= kept.is_some();
-        (self.puller, self.pull) = (None, None);
+        (self.puller, self.repairer, self.pull) = (None, None, None);
         self.waiting.clear();
         let Image { meta, position, .. } = self.store.live.clone();
         let (replica, persist) =
@@ -141,6 +69,18 @@ impl Node {
         if let Some(persist) = persist {
             self.store.append(Record::Meta(persist));
         }
+    }
+
+    /// Whether a revert would lose anything.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.store.first.as_ref().is_some_and(|first| *first != self.store.live)
+    }
+
+    /// Restarts the process with an earlier image of the disk, which nothing gives away.
+    pub(crate) fn revert(&mut self, now: Moment, timing: Timing) {
+        self.store.durable = self.store.first.take().unwrap_or_default();
+        self.store.tail.clear();
+        self.restart(None, now, timing);
     }
 
     /// `fdatasync` has returned for everything that was written.
@@ -171,6 +111,12 @@ impl Node {
             Message::Read(read) => {
                 let result = match self.replica.may_read(read.epoch, read.after) {
                     Err(refusal) => ReadResult::Refused(refusal),
+                    Ok(()) if self.store.live.lost >> (read.offset / BLOCK_BYTES) & 1 == 1 => {
+                        ReadResult::Mismatch {
+                            extent: ExtentIndex::ZERO,
+                            version: Some(self.store.live.version),
+                        }
+                    }
                     Ok(()) => block_of(self.store.live.blocks[(read.offset / BLOCK_BYTES) as usize]),
                 };
                 out.push((
@@ -191,7 +137,9 @@ impl Node {
                     }),
                 ));
             }
+            Message::Snapshot(snapshot) => self.on_snapshot(session, &snapshot, out),
             Message::Resync(order) => self.on_resync(session, order, out),
+            Message::Repair(order) => self.on_repair(session, order),
             other => panic!("a gateway does not send {other:?}"),
         }
     }
@@ -207,7 +155,7 @@ impl Node {
             |result| Message::OpenReply(OpenReply { replica: open.replica, epoch: open.epoch, result });
         match self.replica.open(session, open) {
             Ok(persist) => {
-                (self.puller, self.pull) = (None, None);
+                (self.puller, self.repairer, self.pull) = (None, None, None);
                 self.persist(Some(persist));
                 self.waiting.push((session, reply(Ok(self.replica.report(Seq::ZERO, now)))));
             }
@@ -228,8 +176,14 @@ impl Node {
     }
 
     fn on_write(&mut self, session: SessionId, write: &Write, out: &mut Vec<Sent>) {
+        if self.replica.take(session, write.epoch, write.seq) == Ok(Take::Append)
+            && self.puller.as_ref().is_some_and(|puller| puller.may_write_live().is_err())
+        {
+            self.fail_pull(Refusal::LacksSnapshot, out);
+        }
         match self.replica.take(session, write.epoch, write.seq) {
             Ok(Take::Append) => {
+                self.repairer.iter_mut().for_each(|repairer| repairer.wrote_live(write.offset, BLOCK_BYTES));
                 if let Some(puller) = &mut self.puller {
                     puller.wrote_live(write.offset, BLOCK_BYTES);
                 }
@@ -238,9 +192,24 @@ impl Node {
                 self.replica.appended(write.seq);
                 self.tell_positions(out);
                 self.finish_pull();
+                self.finish_repair();
             }
             Ok(Take::Known) => self.tell_positions(out),
             Err(reason) => self.refuse(session, write.epoch, write.seq, reason, out),
+        }
+    }
+
+    fn on_snapshot(&mut self, session: SessionId, snapshot: &Snapshot, out: &mut Vec<Sent>) {
+        let Snapshot { epoch, seq, snapshot: id, .. } = *snapshot;
+        match self.replica.take_snapshot(session, epoch, seq) {
+            Ok(Take::Append) => {
+                self.store.append(Record::Snapshot { point: SnapshotPoint { id, seq }, is_in_stream: true });
+                self.replica.appended(seq);
+                self.tell_positions(out);
+                self.finish_pull();
+            }
+            Ok(Take::Known) => self.tell_positions(out),
+            Err(reason) => self.refuse(session, epoch, seq, reason, out),
         }
     }
 
@@ -276,6 +245,7 @@ impl Node {
         match self.replica.begin_resync(session, &order) {
             Ok((persist, since)) => {
                 self.store.append(Record::Meta(persist));
+                self.repairer = None;
                 self.puller.insert(Puller::new(order, since, EXTENT_BYTES)).resume(&self.replica);
                 self.ask();
             }
@@ -285,10 +255,17 @@ impl Node {
 
     /// The replica that is pulled from.
     pub(crate) fn source(&self) -> Option<usize> {
-        self.puller.as_ref().map(|puller| puller.order().source.replica.0 as usize)
+        let source = self.puller.as_ref().map(|puller| &puller.order().source);
+        Some(source.or(self.repairer.as_ref().map(|repairer| &repairer.order().source))?.replica.0 as usize)
     }
 
     fn ask(&mut self) {
+        if let Some(puller) = &mut self.puller
+            && let Some(point) = puller.snapshot_due()
+        {
+            self.store.append(Record::Snapshot { point, is_in_stream: false });
+            puller.made_snapshot();
+        }
         let question = self.puller.as_mut().and_then(|puller| puller.next_request(1));
         self.pull = question.map(Pull::Question);
         self.finish_pull();
@@ -297,29 +274,34 @@ impl Node {
     /// The answer to a peer's request, or `None` if this node is behind, and the peer must ask again later.
     pub(crate) fn answer(&self, question: &Message) -> Option<Message> {
         let (replica, position) = (&self.replica, self.replica.state().seq);
-        let answer = match question {
-            Message::ListSnapshots(header) => {
-                let may = replica.may_pull(*header);
-                let result = may.map(|()| (position, Vec::new()));
-                Message::SnapshotList(SnapshotList { replica: header.replica, result })
-            }
-            Message::List(list) => {
-                let may = replica.may_pull(list.header);
-                let listed = || (self.store.live.version > list.since).then_some(ExtentIndex::ZERO);
-                let result = may.map(|()| (position, listed().into_iter().collect()));
-                Message::ListReply(ListReply { replica: list.header.replica, result })
-            }
-            Message::Fetch(fetch) => {
-                let may = replica.may_pull(fetch.header);
-                let result = may.map(|()| self.fetched(position));
-                Message::FetchReply(FetchReply {
-                    replica: fetch.header.replica,
-                    extent: fetch.extent,
-                    result,
-                })
-            }
-            other => panic!("a peer does not ask {other:?}"),
-        };
+        let answer =
+            match question {
+                Message::ListSnapshots(header) => {
+                    let may = replica.may_pull(*header);
+                    let result = may.map(|()| {
+                        (position, self.snapshots().into_iter().filter(|it| it.seq <= position).collect())
+                    });
+                    Message::SnapshotList(SnapshotList { replica: header.replica, result })
+                }
+                Message::List(list) => {
+                    let info = replica.may_pull(list.header).and_then(|()| self.info(list.view, 0));
+                    let listed = |info: ExtentInfo| (info.version > list.since).then_some(ExtentIndex::ZERO);
+                    let result = info.map(|info| (position, listed(info).into_iter().collect()));
+                    Message::ListReply(ListReply { replica: list.header.replica, result })
+                }
+                Message::Fetch(fetch) => {
+                    let info = replica.may_pull(fetch.header).and_then(|()| self.info(fetch.view, 0));
+                    let result = info.map(|ExtentInfo { version, zero_mask, checksums, loss }| {
+                        FetchedExtent { position, version, zero_mask, checksums, loss, data: Bytes::new() }
+                    });
+                    Message::FetchReply(FetchReply {
+                        replica: fetch.header.replica,
+                        extent: fetch.extent,
+                        result,
+                    })
+                }
+                other => panic!("a peer does not ask {other:?}"),
+            };
         let behind = matches!(
             answer,
             Message::SnapshotList(SnapshotList { result: Err(Refusal::Behind), .. })
@@ -329,31 +311,41 @@ impl Node {
         (!behind).then_some(answer)
     }
 
-    /// Blocks of one byte are sent in place of their checksums. They are marked as zeros, so that they need no data.
-    fn fetched(&self, position: Seq) -> FetchedExtent {
+    fn snapshots(&self) -> Vec<SnapshotPoint> {
+        self.store.live.snapshot.iter().map(|(point, ..)| *point).collect()
+    }
+
+    /// Blocks of one byte are sent in place of their checksums. They are marked as zeros, so that they need no data, except
+    /// for the lost ones and those in `compared`.
+    fn info(&self, view: Option<SnapshotId>, compared: u16) -> Result<ExtentInfo, Refusal> {
+        let Image { blocks, version, lost, snapshot, .. } = self.store.live;
+        let (blocks, version, lost) = match (view, snapshot) {
+            (None, _) => (blocks, version, lost),
+            (Some(_), Some((_, blocks, version))) => (blocks, version, 0),
+            (Some(_), None) => return Err(Refusal::LacksSnapshot),
+        };
         let mut checksums = [0; BLOCKS_PER_EXTENT as usize];
-        let values = self.store.live.blocks.iter().map(|value| u32::from(*value));
-        checksums.iter_mut().zip(values).for_each(|(place, value)| *place = value);
-        let version = self.store.live.version;
-        FetchedExtent {
-            position,
-            version,
-            zero_mask: u16::MAX,
-            checksums,
-            data: Bytes::new(),
-            loss: Default::default(),
-        }
+        checksums.iter_mut().zip(blocks).for_each(|(place, value)| *place = value.into());
+        Ok(ExtentInfo { version, zero_mask: !(lost | compared), checksums, loss: Loss::of(lost) })
     }
 
     /// The peer's answer arrives.
-    pub(crate) fn on_answer(&mut self, out: &mut Vec<Sent>) {
-        let (Some(Pull::Answer(answer)), Some(puller)) = (self.pull.take(), &mut self.puller) else { return };
+    pub(crate) fn on_answer(&mut self, now: Moment, out: &mut Vec<Sent>) {
+        let Some(Pull::Answer(answer)) = self.pull.take() else { return };
+        if let (Some(repairer), Message::FetchReply(reply)) = (&mut self.repairer, &answer) {
+            if repairer.on_fetch(reply.clone()).is_err() {
+                self.repairer = None;
+            }
+            return self.finish_repair();
+        }
+        let (own, snapshots) = (self.info(None, 1).ok(), self.snapshots());
+        let Some(puller) = &mut self.puller else { return };
         let pulled = match answer {
-            Message::SnapshotList(reply) => puller.on_snapshots(reply, &[], |_| true).map(|stage| {
-                if let Some(stage) = stage {
-                    let own = (self.store.live.version > stage.since).then_some(ExtentIndex::ZERO);
-                    puller.begin_stage(own);
-                }
+            Message::SnapshotList(reply) => puller.on_snapshots(reply, &snapshots, |_| true).map(|stage| {
+                let stage = stage?;
+                stage.delete.iter().for_each(|_| self.store.append(Record::DeleteSnapshot));
+                let is_wanted = self.store.live.version > stage.since || self.store.live.lost != 0;
+                puller.begin_stage(is_wanted.then_some(ExtentIndex::ZERO));
                 None
             }),
             Message::ListReply(reply) => puller.on_list(reply).map(|_| None),
@@ -361,23 +353,29 @@ impl Node {
             other => panic!("a peer does not answer {other:?}"),
         };
         match pulled {
-            Ok(pulled) => {
-                if let Some(pulled) = pulled {
-                    self.store.append(Record::Pulled(pulled));
+            Ok(Some(mut pulled)) => {
+                if pulled.loss.is_some()
+                    && let Err(refusal) = puller.weigh_loss(&mut pulled, own)
+                {
+                    self.replica.source_is_damaged(puller.order().source.replica, now);
+                    return self.fail_pull(refusal, out);
                 }
+                self.store.append(Record::Pulled(pulled));
                 self.ask();
             }
-            Err(_) => self.fail_pull(out),
+            Ok(None) => self.ask(),
+            Err(PullError::LacksSnapshot) => self.fail_pull(Refusal::LacksSnapshot, out),
+            Err(_) => self.fail_pull(Refusal::Behind, out),
         }
     }
 
-    /// The connection to the peer is lost.
-    pub(crate) fn fail_pull(&mut self, out: &mut Vec<Sent>) {
+    /// Ends a resync or a repair.
+    pub(crate) fn fail_pull(&mut self, refusal: Refusal, out: &mut Vec<Sent>) {
+        (self.repairer, self.pull) = (None, None);
         let Some(puller) = self.puller.take() else { return };
-        self.pull = None;
         self.replica.abandon_resync();
         if let Some(session) = self.replica.session() {
-            out.push((session, report_of(puller.order(), ResyncState::Failed(Refusal::Behind))));
+            out.push((session, report_of(puller.order(), ResyncState::Failed(refusal))));
         }
     }
 
@@ -392,6 +390,47 @@ impl Node {
         self.store.append(Record::Meta(persist));
         let Some(session) = self.replica.session() else { return };
         self.waiting.push((session, report_of(puller.order(), state)));
+    }
+}
+
+/// R3: the repair of a lost block.
+impl Node {
+    pub(crate) fn ask_for_repair(&self, out: &mut Vec<Sent>) {
+        let damaged = Damaged {
+            replica: self.replica.id(),
+            epoch: self.replica.meta().promise.epoch,
+            extent: ExtentIndex::ZERO,
+            version: Some(self.store.live.version),
+            tried: Vec::new(),
+            snapshot: None,
+        };
+        out.extend(self.replica.session().map(|session| (session, Message::Damaged(damaged))));
+    }
+
+    fn on_repair(&mut self, session: SessionId, order: Repair) {
+        let Image { lost, version, .. } = self.store.live;
+        let is_free = self.replica.counts() && self.source().is_none();
+        if self.replica.check_promise(session, order.epoch).is_ok()
+            && is_free
+            && lost != 0
+            && order.version == Some(version)
+        {
+            let repairer = self.repairer.insert(Repairer::new(order, self.replica.state().epoch, lost));
+            self.pull = Some(Pull::Question(repairer.request(self.replica.position())));
+        }
+    }
+
+    fn finish_repair(&mut self) {
+        let Some(repairer) = &self.repairer else { return };
+        // Without a checksum of its own to compare, which is the harder case.
+        let own =
+            self.info(None, 0).ok().map(|own| ExtentInfo { zero_mask: u16::MAX, loss: Loss::NONE, ..own });
+        match repairer.verdict(self.replica.position(), own) {
+            Verdict::NotYet => return,
+            Verdict::Store(pulled) => self.store.append(Record::Pulled(pulled)),
+            Verdict::Overwritten | Verdict::Differs | Verdict::Lacks => {}
+        }
+        (self.repairer, self.pull) = (None, None);
     }
 }
 

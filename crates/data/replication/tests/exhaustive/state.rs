@@ -4,12 +4,11 @@
 
 use crate::check::Seen;
 use crate::digest::{Digest, digest_of, hash_of};
+use crate::managers::{Members, voters};
 use crate::node::Node;
 use quoin_replication::Timing;
-use quoin_replication::writer::{Segment, SegmentConfig, VoterConfig};
-use quoin_types::{
-    Durability, Epoch, Generation, InstanceId, Moment, NodeId, ReplicaId, ReplicaRole, SegmentId, SessionId,
-};
+use quoin_replication::writer::{Segment, SegmentConfig};
+use quoin_types::{Durability, Epoch, InstanceId, Moment, ReplicaId, SegmentId, SessionId};
 use quoin_wire::{Message, ReadReply, ReadResult};
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,6 +25,8 @@ pub(crate) enum Ask {
     Durable(usize),
     Flush,
     Read(usize),
+    /// Only one, and only by the first gateway.
+    Snapshot,
 }
 
 /// The bounds of a run.
@@ -47,6 +48,12 @@ pub(crate) struct Bounds {
     pub(crate) hedged: bool,
     /// Whether an attach becomes lossy without waiting for unshaken answers (rule A2). Otherwise it waits for a tick.
     pub(crate) lossy_at_once: bool,
+    /// The first configuration, and those that the managers go to in turn.
+    pub(crate) configurations: &'static [Members],
+    /// Whether one of two voters may continue alone.
+    pub(crate) may_go_alone: bool,
+    /// The rare paths that some run must reach, or the bounds would be too small for their purpose.
+    pub(crate) marks: &'static [&'static str],
     pub(crate) faults: Faults,
 }
 
@@ -63,6 +70,14 @@ pub(crate) struct Faults {
     pub(crate) powers_of_all: u8,
     /// The connection of a pull breaks.
     pub(crate) pulls: u8,
+    /// The managers record how far the segment has come (rule C8).
+    pub(crate) records: u8,
+    /// The first gateway ends, and a disk goes back to the beginning of its epoch.
+    pub(crate) reverts: u8,
+    /// The first block rots on a node.
+    pub(crate) rots: u8,
+    /// A node asks its gateway for a repair of that.
+    pub(crate) repairs: u8,
     /// As much time passes as a lease lasts.
     pub(crate) ticks: u8,
     /// The rounds of heartbeats that each gateway sends.
@@ -99,7 +114,7 @@ impl Bounds {
         let writes = |gateway: usize| {
             self.asks[gateway].iter().filter_map(move |ask| match ask {
                 Ask::Write(block) | Ask::Durable(block) => Some((gateway, *block)),
-                Ask::Flush | Ask::Read(_) => None,
+                Ask::Flush | Ask::Read(_) | Ask::Snapshot => None,
             })
         };
         writes(0).chain(writes(1))
@@ -268,18 +283,12 @@ impl State {
     }
 }
 
-pub(crate) fn gateway_config(bounds: &Bounds, gateway: usize) -> SegmentConfig {
-    let voter = |index: usize| VoterConfig {
-        node: NodeId(index as u64),
-        name: String::new(),
-        address: String::new(),
-        replica: ReplicaId(index as u64),
-        role: ReplicaRole::Voter,
-    };
+pub(crate) fn gateway_config(bounds: &Bounds, gateway: usize, seen: &Seen) -> SegmentConfig {
+    let (generation, members) = seen.configuration();
     SegmentConfig {
         id: SegmentId::default(),
-        generation: Generation(0),
-        voters: (0..NODES).map(voter).collect(),
+        generation,
+        voters: voters(members),
         durability: bounds.durability,
         epoch: epoch_of(gateway),
         instance: instance_of(gateway),
@@ -288,7 +297,7 @@ pub(crate) fn gateway_config(bounds: &Bounds, gateway: usize) -> SegmentConfig {
         retained_bytes_max: bounds.retained_bytes_max,
         stripe_bytes: quoin_types::BLOCK_BYTES,
         timing: bounds.timing(),
-        reached: Default::default(),
+        reached: seen.reached,
     }
 }
 
