@@ -1,7 +1,7 @@
 //! Deletes everything, and checks that all space returns.
 
 use crate::Outcome;
-use crate::rack::{NODES, Rack};
+use crate::rack::{NODES, POOL_NODES, Rack};
 use crate::site::{Site, find, list, text};
 use crate::timeline::require;
 use quoin_e2e::{Cluster, files};
@@ -28,7 +28,7 @@ pub(crate) fn run(rack: &Rack, site: &Site) -> Outcome {
     }
     until_empty(site, "volume list --all", "volumes")?;
     empty_repository(rack, site)?;
-    for node in NODES {
+    for node in NODES.into_iter().chain(POOL_NODES) {
         site.watch(&format!("node show {node}"), |shown| {
             require(shown["used_bytes"] == 0 && shown["replicas"] == 0, &shown)?;
             let map = files::find(&rack.roles.beside("data").join(node), |name| name.starts_with("map."));

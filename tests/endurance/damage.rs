@@ -1,22 +1,46 @@
-//! Faults that take data from a disk: rot, a return to an earlier image, and the loss of a volume's only current copy.
+//! Faults that take data from a disk: rot, dropped writes, a return to an earlier image, and the loss of a volume's only
+//! current copy.
 
 use crate::Outcome;
 use crate::faults::Injector;
 use crate::rack::NODES;
 use crate::site::{copies, export, find, list, text};
 use crate::timeline::{Setback, require};
-use quoin_e2e::Cluster;
 use quoin_e2e::failing_disk::Image;
 use quoin_e2e::processes::Signal;
+use quoin_e2e::{Cluster, files};
 use quoin_load::{BLOCK, Kind, Request};
 use quoin_load_shell::Disk;
 use std::fs::File;
+use std::io::Read;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 /// How many blocks rot, and within how many at the beginning of the data file, which is used first.
 const ROTTEN_BLOCKS: u32 = 200;
 const ROTTEN_WITHIN: u64 = 4096;
+/// How often writes are dropped until one is met, and every how many changed blocks.
+const DROPS_MAX: u32 = 4;
+const DROPPED_EVERY: usize = 8;
 const FIRST_MIB: Request = Request { kind: Kind::Read, first_block: 0, blocks: 256 };
+
+/// The part of a file that is used first.
+fn beginning(path: &Path) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let file = File::open(path).expect("a file of the disk");
+    file.take(ROTTEN_WITHIN * BLOCK as u64).read_to_end(&mut bytes).expect("a working disk");
+    bytes
+}
+
+/// Undoes some changes of a file since it began with `old`. A map's first block is its header, which has no entries.
+fn put_back(path: &Path, old: &[u8]) {
+    let (new, file) = (beginning(path), File::options().write(true).open(path).expect("a file of the disk"));
+    let blocks = (0..).zip(old.chunks(BLOCK).zip(new.chunks(BLOCK))).skip(1);
+    for (block, (old, _)) in blocks.filter(|(_, (old, new))| old != new).step_by(DROPPED_EVERY) {
+        file.write_all_at(old, block * BLOCK as u64).expect("a working disk");
+    }
+    file.sync_all().expect("a working disk");
+}
 
 impl Injector<'_> {
     /// With a copy missing, these faults would lose data of the users' volumes.
@@ -49,24 +73,56 @@ impl Injector<'_> {
         data.sync_all().expect("a working disk");
         self.rack.start_again(node);
         self.hold(&format!("{node} has rotten blocks"));
+        let repaired = self.await_repairs(node)?;
+        self.site.timeline.count("rotten extents repaired", repaired);
+        Ok(())
+    }
+
+    /// Puts the former content back into some blocks of a node's data and maps, as if the disk had only claimed to write them.
+    /// Clients may overwrite those before anybody reads them, so it is repeated until the node has met one.
+    pub(crate) fn drop_writes(&mut self) -> Outcome {
+        for _ in 0..DROPS_MAX {
+            self.await_all_copies()?;
+            let node = self.random.pick(&NODES);
+            let disk = self.rack.disks[node].path().join("data");
+            self.rack.roles.end(node, Signal::TERM);
+            let is_hit = |name: &str| name == "data" || name.starts_with("map.");
+            let paths = files::entries(&disk)
+                .filter(|path| path.file_name().is_some_and(|it| is_hit(&it.to_string_lossy())));
+            let former = Vec::from_iter(paths.map(|path| (beginning(&path), path)));
+            self.rack.start_again(node);
+            self.hold(&format!("{node} takes writes that it will drop"));
+            self.await_all_copies()?;
+            self.rack.roles.end(node, Signal::TERM);
+            former.iter().filter(|(_, path)| path.exists()).for_each(|(old, path)| put_back(path, old));
+            self.rack.start_again(node);
+            let repaired = self.await_repairs(node)?;
+            self.site.timeline.count("extents with dropped writes repaired", repaired);
+            if repaired > 0 {
+                return Ok(());
+            }
+        }
+        Err("no node has met a dropped write".to_owned())
+    }
+
+    /// Waits until a node that has just started has found all its damage. Returns how many extents it has repaired.
+    fn await_repairs(&self, node: &str) -> Outcome<u64> {
         let metric = |name: &str| {
             self.rack.roles.metric(node, &format!("quoin_storage_node_{name}")).map_err(Setback::Transient)
         };
-        self.site.timeline.until("the rot to be repaired", || {
+        self.site.timeline.until("the damage to be repaired", || {
             let (laps, damaged) = (metric("scrub_laps_total")?, metric("damaged_extents")?);
             require(laps > 0.0 && damaged == 0.0, format!("{laps} laps, {damaged} damaged extents"))
         })?;
-        self.site
-            .timeline
-            .count("rotten extents repaired", metric("repaired_extents_total").unwrap_or(0.0) as u64);
-        // So much rot marks the disk as failing. Only what the managers have heard of can be cleared.
+        let repaired = metric("repaired_extents_total").unwrap_or(0.0) as u64;
+        // So much damage marks the disk as failing. Only what the managers have heard of can be cleared.
         let repaired_at = quoin_e2e::clock::now();
         self.site.timeline.until("the node's next report", || {
             let waited_ms = repaired_at.elapsed().as_millis() as u64;
             let shown = self.site.ask(&format!("node show {node}"))?;
             require(shown["last_heartbeat_age_ms"].as_u64() < Some(waited_ms), &shown)
         })?;
-        self.site.run(&format!("node clear-errors {node}"))
+        self.site.run(&format!("node clear-errors {node}")).map(|()| repaired)
     }
 
     /// As a hypervisor does with a snapshot that it took of the running machine.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 pub(crate) type Fault = (&'static str, fn(&mut Injector<'_>) -> Outcome);
 
-pub(crate) const WITH_RESTARTS: [Fault; 10] = [
+pub(crate) const WITH_RESTARTS: [Fault; 11] = [
     ("kill a storage node", |it| {
         let node = it.random.pick(&NODES);
         it.kill(node)
@@ -37,6 +37,7 @@ pub(crate) const WITH_RESTARTS: [Fault; 10] = [
     }),
     ("change the CA", |it| it.change_ca()),
     ("rot on a disk", |it| it.rot()),
+    ("drop writes on a disk", |it| it.drop_writes()),
     ("revert a disk", |it| it.revert_disk()),
     ("salvage a volume", |it| it.salvage()),
 ];

@@ -15,6 +15,9 @@ use std::path::{Path, PathBuf};
 
 pub(crate) const MANAGERS: [&str; 3] = ["manager-1", "manager-2", "manager-3"];
 pub(crate) const NODES: [&str; 4] = ["node-1", "node-2", "node-3", "node-4"];
+/// The nodes of a second pool, which volumes only visit.
+pub(crate) const POOL: &str = "second";
+pub(crate) const POOL_NODES: [&str; 3] = ["node-5", "node-6", "node-7"];
 /// The first is never restarted, so that its memory shows what all faults together leave behind.
 pub(crate) const GATEWAYS: [&str; 2] = ["gateway-1", "gateway-2"];
 pub(crate) const MOVER: &str = "mover-1";
@@ -23,7 +26,7 @@ pub(crate) const INITIATOR: &str = "iqn.2026-01.org.example:endurance";
 pub(crate) const DISK_BYTES: u64 = 1 << 30;
 
 pub(crate) fn processes() -> Vec<&'static str> {
-    MANAGERS.into_iter().chain(NODES).chain(GATEWAYS).chain([MOVER]).collect()
+    MANAGERS.into_iter().chain(NODES).chain(POOL_NODES).chain(GATEWAYS).chain([MOVER]).collect()
 }
 
 pub(crate) struct Rack {
@@ -46,6 +49,9 @@ impl Rack {
             }
         });
         (1..=NODES.len() as u32).for_each(|number| roles.start_node_with(number, "capacity = '384MiB'"));
+        for number in (NODES.len() as u32 + 1..).take(POOL_NODES.len()) {
+            roles.start_node_with(number, &format!("capacity = '384MiB'\npool = '{POOL}'"));
+        }
         let [(first, portal), (second, _)] = GATEWAYS.map(|name| start_gateway(&mut roles, name));
         let mut rack = Self { roles, disks, gateways: [first, second], portal };
         rack.start_mover();
@@ -90,7 +96,7 @@ impl Rack {
     }
 
     pub(crate) fn stop_and_check_disks(&self) -> Outcome {
-        NODES.into_iter().try_for_each(|node| {
+        NODES.into_iter().chain(POOL_NODES).try_for_each(|node| {
             self.roles.end(node, Signal::TERM);
             let ran = run(quoin(&["disk", "check"]).arg(self.roles.beside("data").join(node)), PATIENCE);
             if ran.code == Some(0) {

@@ -10,7 +10,7 @@ use quoin_types::random::Random;
 
 pub(crate) type Operation = (&'static str, fn(&mut Volume<'_>, &mut Random) -> Outcome);
 
-pub(crate) const ALL: [Operation; 15] = [
+pub(crate) const ALL: [Operation; 16] = [
     ("snapshots", snapshots::take_several),
     ("group of snapshots", snapshots::take_group),
     ("clone", snapshots::clone),
@@ -20,6 +20,7 @@ pub(crate) const ALL: [Operation; 15] = [
     ("snapshot policy", snapshots::schedule),
     ("grow", volumes::grow),
     ("move a copy", volumes::move_copy),
+    ("move between pools", volumes::move_between_pools),
     ("change gateways", volumes::change_gateways),
     ("iSCSI", volumes::use_iscsi),
     ("restore", backups::restore),

@@ -1,7 +1,7 @@
 //! Changes of a volume's size, copies, gateway and protocol.
 
 use crate::Outcome;
-use crate::rack::{GATEWAYS, INITIATOR};
+use crate::rack::{GATEWAYS, INITIATOR, POOL};
 use crate::site::{copies, export, list, text};
 use crate::timeline::{Setback, require};
 use crate::volume::{PLAN, TAIL_BLOCKS, Volume};
@@ -38,6 +38,24 @@ pub(super) fn move_copy(volume: &mut Volume<'_>, random: &mut Random) -> Outcome
         list(&nodes["nodes"]).iter().find(|node| node["id"] == copy["node"]).expect("a copy has a node");
     let line = format!("volume move {} --from {}", volume.name, text(&node["name"]));
     site.ensure(&line, &show, |shown| copies(shown).all(|other| other["id"] != copy["id"]))
+}
+
+/// To the second pool and back, each time until no copy is left behind.
+pub(super) fn move_between_pools(volume: &mut Volume<'_>, _: &mut Random) -> Outcome {
+    let site = volume.site;
+    let nodes = site.watch("node list", Ok)?;
+    for pool in [POOL, "default"] {
+        site.run(&format!("volume set {} --pool {pool}", volume.name))?;
+        site.watch(&format!("volume show {}", volume.name), |shown| {
+            let is_there = |copy: &serde_json::Value| {
+                list(&nodes["nodes"]).iter().any(|node| node["id"] == copy["node"] && node["pool"] == pool)
+            };
+            require(shown["relocation"].is_null() && copies(&shown).all(is_there), &shown["relocation"])
+        })?;
+        site.timeline.count("moves between pools completed", 1);
+        volume.work()?;
+    }
+    Ok(())
 }
 
 pub(super) fn change_gateways(volume: &mut Volume<'_>, _: &mut Random) -> Outcome {

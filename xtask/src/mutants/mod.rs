@@ -124,6 +124,11 @@ pub(crate) fn run(only: Option<&str>, seeds: u64) -> Result<(), String> {
             None => hunt(&binary, mutant, seeds),
         };
         let found = found.map_err(|error| format!("{name} cannot be run: {error}"))?;
+        if let Some(test) = &mutant.exhaustive
+            && !tests.finds(test, name)?
+        {
+            return Err(format!("not found by {}: {name}", test.name));
+        }
         let by = found.as_deref().unwrap_or("**not found**");
         println!("| {name} | {rule} | {breaks} | {:.1} | {by} |", begun.elapsed().as_secs_f64());
         found.ok_or_else(|| format!("not found: {name}"))

@@ -16,7 +16,10 @@ pub(super) struct Tests<'a> {
 impl<'a> Tests<'a> {
     /// Builds those that these mutants name.
     pub(super) fn build(sources: &'a Path, mutants: &[&'a Mutant]) -> Result<Self, String> {
-        let packages = mutants.iter().filter_map(|mutant| Some(mutant.test.as_ref()?.package.as_str()));
+        let packages = mutants
+            .iter()
+            .flat_map(|it| it.test.iter().chain(&it.exhaustive))
+            .map(|test| test.package.as_str());
         let tests = Self { sources, packages: packages.collect() };
         if !tests.packages.is_empty() {
             workspace::run(tests.cargo().arg("--no-run"))?;

@@ -36,6 +36,8 @@ pub(super) struct Mutant {
     pub(super) seed: u64,
     /// The test that finds it instead of the simulator.
     pub(super) test: Option<Test>,
+    /// A test of the exhaustive checker that must find it, too.
+    pub(super) exhaustive: Option<Test>,
     /// Whether `cargo xtask test --group canaries` checks that the simulator finds it.
     #[serde(default)]
     pub(super) canary: bool,

@@ -41,7 +41,8 @@ enum Run<'a> {
 
 #[derive(PartialEq, Eq, Debug)]
 enum End {
-    Passed,
+    /// With the exemptions that the simulator's checks have made.
+    Passed(Vec<String>),
     /// The suites' time was over before anything had failed.
     CutShort,
     Failed(String),
@@ -77,7 +78,12 @@ impl Run<'_> {
             Err(error) => return End::Failed(format!("it cannot be started: {error}")),
         };
         match (ran.status.code(), self) {
-            (Some(0), _) => End::Passed,
+            (Some(0), _) => {
+                let output = String::from_utf8_lossy(&ran.stdout);
+                let exemptions =
+                    output.lines().filter_map(|line| line.strip_prefix("exemption ")?.split(' ').next());
+                End::Passed(exemptions.map(str::to_owned).collect())
+            }
             (Some(TIMED_OUT), Self::Suite { .. }) => End::CutShort,
             (Some(TIMED_OUT), Self::Simulator { .. }) => End::Failed("it does not end".to_owned()),
             _ => {
@@ -215,15 +221,29 @@ fn summarize(done: &[(Run<'_>, End)]) -> Result<(), String> {
         "\n{seeds} seeds of the simulator, and {} runs of suites ({cut_short} cut short)",
         done.len() - seeds
     );
+    for (name, count) in exemptions(done) {
+        println!("the exemption {name} applied in {count} seeds");
+    }
     let failure = |(run, end): &(Run<'_>, End)| match end {
         End::Failed(reason) => Some(format!("{}\n  {reason}", run.command_line())),
-        End::Passed | End::CutShort => None,
+        End::Passed(_) | End::CutShort => None,
     };
     let failures: Vec<String> = done.iter().filter_map(failure).collect();
     match failures.len() {
         0 => Ok(()),
         count => Err(format!("{count} failed:\n{}", failures.join("\n"))),
     }
+}
+
+/// In how many runs each exemption has applied.
+fn exemptions<'a>(done: &'a [(Run<'_>, End)]) -> BTreeMap<&'a str, usize> {
+    let mut counts = BTreeMap::new();
+    for (_, end) in done {
+        if let End::Passed(names) = end {
+            names.iter().for_each(|name| *counts.entry(name.as_str()).or_default() += 1);
+        }
+    }
+    counts
 }
 
 #[cfg(test)]
@@ -272,7 +292,7 @@ mod tests {
         let run = |next: Run<'_>| {
             let is_quick = matches!(next, Run::Simulator { scenario: "a", .. });
             elapsed.set(elapsed.get() + Duration::from_secs(if is_quick { 1 } else { 10 }));
-            End::Passed
+            End::Passed(Vec::new())
         };
         let done = plan.work(1, || elapsed.get(), run);
         let runs = |name: &&str| {
@@ -290,7 +310,9 @@ mod tests {
         let endless = |run: Run<'_>| run.judge(limited("sleep", Duration::ZERO).arg("infinity"));
         assert_eq!([suite, seed].map(endless), [End::CutShort, End::Failed("it does not end".to_owned())]);
         let script = |text| suite.judge(limited("sh", Duration::MAX).args(["-c", text]));
-        assert_eq!(script("true"), End::Passed);
+        assert_eq!(script("true"), End::Passed(Vec::new()));
+        let lenient = [(); 2].map(|()| (seed, script("echo 'exemption a applies in 1 of 1 runs'")));
+        assert_eq!(exemptions(&lenient), BTreeMap::from([("a", 2)]));
         assert_eq!(script("echo one; echo ' FAIL two' >&2; false"), End::Failed("FAIL two".to_owned()));
     }
 }

@@ -509,7 +509,7 @@ impl World {
         }
         if self.now < self.link_back_at + never_stalled::usual(&self.setup) {
             mark!("faults.link_is_cut_again_at_once");
-            self.link_flapped_at = self.now;
+            self.link_flaps.push(self.now);
         }
         self.link_back_at = self.now + time;
         // The next cut may hit the copy while it catches up, or gets its vote back.

@@ -17,6 +17,7 @@ mod setup;
 mod trace;
 mod world;
 
+pub use checker::EXEMPTION;
 pub use quoin_history::{History, write as write_history};
 pub use run::{Run, run};
 pub use scenario::Scenario;

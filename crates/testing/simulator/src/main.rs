@@ -1,7 +1,7 @@
 //! `quoin-sim` runs seeds and prints the command that repeats a failed one. `cargo xtask sim` builds and runs it.
 
 use clap::Parser;
-use quoin_simulator::{Run, Scenario, Trace};
+use quoin_simulator::{EXEMPTION, Run, Scenario, Trace};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -77,8 +77,16 @@ impl Totals {
 
     fn print(&self, time: Duration, with_marks: bool) {
         let Self { runs, requests, answered, events, marks } = self;
-        for (mark, (first, count)) in marks.iter().filter(|_| with_marks) {
-            println!("mark {mark} is reached by {count} of {runs} runs, first by seed {first}");
+        for (mark, (first, count)) in marks {
+            match mark.strip_prefix(EXEMPTION) {
+                Some(name) => {
+                    println!("exemption {name} applies in {count} of {runs} runs, first in seed {first}");
+                }
+                None if with_marks => {
+                    println!("mark {mark} is reached by {count} of {runs} runs, first by seed {first}");
+                }
+                None => {}
+            }
         }
         let seconds = time.as_secs_f64();
         let per_minute = f64::from(*runs) * 60.0 / seconds;

@@ -7,14 +7,14 @@ use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
 use crate::trace::Trace;
-use crate::world::{HEARTBEAT, World};
+use crate::world::{HEARTBEAT, Spread, World};
 use quoin_cluster::series::Record;
 use quoin_cluster::{Reason, Replica, ReplicaState, Segment, Volume};
 use quoin_gateway::core::VolumeReport;
 use quoin_history::History;
 use quoin_replication::writer::VoterHealth;
 use quoin_types::mark::{self, Marks};
-use quoin_types::{EXTENT_BYTES, VolumeId};
+use quoin_types::{EXTENT_BYTES, VolumeId, invariant};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,7 +70,10 @@ pub fn run(scenario: &Scenario, seed: u64, trace: Trace) -> Run {
     world.trace.line(0, || description.clone());
     let mut healed_ns = 0;
     let result = play(&mut world, &mut healed_ns);
-    let problem = world.problem.take().or(result.err());
+    let marks = mark::take();
+    let is_broken = marks.contains_key(invariant::BROKEN);
+    let problem =
+        world.problem.take().or(result.err()).or(is_broken.then(|| "an invariant is broken".to_owned()));
     Run {
         problem,
         digest: world.trace.digest(),
@@ -81,7 +84,7 @@ pub fn run(scenario: &Scenario, seed: u64, trace: Trace) -> Run {
         healed_ns,
         ended_ns: world.now,
         histories: world.observer.volumes.into_iter().map(|(id, volume)| (id.0, volume.history)).collect(),
-        marks: mark::take(),
+        marks,
         setup: description,
     }
 }
@@ -142,8 +145,8 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.shared {
         turns_go_on::serve_waiting(world)?;
     }
-    if world.observer.harm.is_any() && !outlive_rot(world)? {
-        return checker::check_histories(world);
+    if world.observer.harm.is_any() {
+        outlive_rot(world)?;
     }
     if world.setup.tests_promises {
         world.test_first_promise()?;
@@ -229,21 +232,20 @@ fn rest_under_faults(world: &mut World) -> Result<(), String> {
     step(world, time)
 }
 
-/// Lets the scrub find all damage, and the operator give up what is lost. Returns `false` if the run cannot go on,
-/// because fills and backups wait for lost blocks.
-fn outlive_rot(world: &mut World) -> Result<bool, String> {
+/// Lets the scrub find all damage, and the operator give up what is lost.
+fn outlive_rot(world: &mut World) -> Result<(), String> {
     world.workload.active = false;
     until(world, HEALING_MAX, "the storage nodes do not start", |world| {
         world.nodes.iter().all(|process| process.node.is_some())
     })?;
-    await_laps(world)?;
-    if !world.setup.has_sources && !world.setup.has_backups() {
-        world.give_up_losses()?;
-    } else if !world.find_losses()?.is_empty() {
-        return Ok(false);
+    // Chance seldom leaves a loss that only the operator can end.
+    if world.setup.has_sources && world.setup.rot == Some(Spread::Anywhere) {
+        world.destroy_a_block();
     }
+    await_laps(world)?;
+    world.give_up_losses()?;
     world.workload.active = true;
-    Ok(true)
+    Ok(())
 }
 
 /// Nodes get their defects once the volumes have data, and the other faults continue for a while.
@@ -307,7 +309,11 @@ fn finish_backups(world: &mut World) -> Result<(), String> {
         .into_iter()
         .try_for_each(|series| backups_are_whole::nothing_is_unneeded(world, series))?;
     // The checks of restores and standbys count on sound backups.
-    if world.setup.has_restores { Ok(()) } else { damage_is_named::run(world) }
+    if checker::exempt!("no_damaged_backups_with_restores", world.setup.has_restores) {
+        Ok(())
+    } else {
+        damage_is_named::run(world)
+    }
 }
 
 pub(crate) fn rest_backups(world: &mut World) -> Result<(), String> {
@@ -389,7 +395,7 @@ fn nothing_is_pending(world: &World) -> bool {
 }
 
 /// The report on a volume from the gateway that should serve it.
-fn report(world: &World, volume: VolumeId) -> Option<VolumeReport> {
+pub(crate) fn report(world: &World, volume: VolumeId) -> Option<VolumeReport> {
     let running = world.gateways[world.wanted_gateway(volume)].running.as_ref()?;
     running.home(volume).core.report(volume)
 }
@@ -523,19 +529,14 @@ fn last_round(world: &mut World) -> Result<(), String> {
 }
 
 /// The check sees the disks as after a crash. A block that a node has copied to another slot is only in its memory until the
-/// next checkpoint, so replay would copy it again, from a slot that may have rotted and that no scrub reads any more.
+/// next checkpoint, so replay would copy it again, from a slot that may have rotted since. That is damage like any other
+/// (rule E6), but the running node cannot know of it.
 fn check_volumes(world: &mut World) -> Result<(), String> {
-    let found_damage = |world: &World| -> Vec<Option<u64>> {
-        world.nodes.iter().map(|process| Some(process.node.as_ref()?.counters().damaged)).collect()
-    };
-    match checker::check_volumes(world) {
-        Err(problem) if world.observer.harm.is_any() && problem.contains(checker::DAMAGED_AT) => {
-            let before = found_damage(world);
-            step(world, World::TWO_CHECKPOINTS)?;
-            if found_damage(world) == before { checker::check_volumes(world) } else { Err(problem) }
-        }
-        checked => checked,
+    if world.observer.harm.is_any() {
+        let checkpointed_at = world.observer.harm.last_at + World::TWO_CHECKPOINTS;
+        step(world, checkpointed_at.saturating_sub(world.now))?;
     }
+    checker::check_volumes(world)
 }
 
 /// Trims half of each volume: on full disks, lagging copies may have no room to catch up, and trims must work all the

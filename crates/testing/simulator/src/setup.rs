@@ -6,12 +6,12 @@ use crate::faults::Kind;
 use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::scenario_file::Feature;
-use crate::world::{Episode, Habit, KEY_NAMES, Spread};
+use crate::world::{Case, Episode, Habit, KEY_NAMES, Spread};
 use quoin_backup::{PACK_BYTES_MAX, Tuning};
 use quoin_replication::Timing;
 use quoin_storage_node::node::CHECKPOINT_INTERVAL;
 use quoin_types::random::Random;
-use quoin_types::{Durability, EXTENT_BYTES};
+use quoin_types::{BLOCK_BYTES, Durability, EXTENT_BYTES};
 use std::time::Duration;
 
 /// The most clients of a clone that is not shared.
@@ -32,6 +32,8 @@ pub(crate) struct VolumeSetup {
     pub(crate) min_replicas: u32,
     pub(crate) segments: u32,
     pub(crate) segment_bytes: u64,
+    /// How much its last extent lacks.
+    pub(crate) cut_bytes: u64,
     pub(crate) durability: Durability,
     pub(crate) clients: usize,
     /// What they do instead of random requests, if anything.
@@ -57,6 +59,7 @@ impl VolumeSetup {
             },
             segments: if count == 1 { random.pick(&[1, 1, 2, 3]) } else { random.pick(&[1, 1, 1, 2]) },
             segment_bytes: EXTENT_BYTES * random.pick(&[2, 4, 8]),
+            cut_bytes: 0,
             durability: if random.permille(300) { Durability::WriteThrough } else { Durability::Flush },
             clients: random.between(1, if count == 1 { 4 } else { 3 }) as usize,
             is_late: index > 0 && scenario.has_late_volumes() && random.permille(300),
@@ -66,7 +69,7 @@ impl VolumeSetup {
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.segment_bytes * u64::from(self.segments)
+        self.segment_bytes * u64::from(self.segments) - self.cut_bytes
     }
 }
 
@@ -173,6 +176,8 @@ pub(crate) struct Setup {
     pub(crate) tests_promises: bool,
     /// What happens before the random faults begin.
     pub(crate) episode: Option<Episode>,
+    /// For the episode that goes through all cases.
+    pub(crate) case: Option<Case>,
     /// Which copies rot, if any do.
     pub(crate) rot: Option<Spread>,
     /// Whether maps are read through a cache, as on real filesystems.
@@ -320,6 +325,7 @@ impl Setup {
             is_secure: Random::split(seed, 39).permille(500),
             backups: BackupSetup::default(),
             episode: scenario.file.episode,
+            case: (scenario.file.episode == Some(Episode::EveryStanding)).then(|| Case::of(seed)),
             tests_promises: seed % 4 == 1,
             rot: scenario
                 .has_rot()
@@ -374,6 +380,10 @@ impl Setup {
                 let volume = &mut setup.volumes[0];
                 (volume.segments, volume.segment_bytes) = (1, (MAPPED_EXTENTS + 4) * EXTENT_BYTES);
             }
+            let sizes = &mut Random::split(seed, 42);
+            if setup.episode.is_none() && sizes.one_in(2) {
+                setup.volumes[0].cut_bytes = sizes.between(1, 15) * BLOCK_BYTES;
+            }
         }
         if scenario.has(Feature::LargeMaps) && more.one_in(3) {
             setup = setup.with_large_maps();
@@ -407,14 +417,22 @@ impl Setup {
         let volume = &mut self.volumes[0];
         volume.segments = 1;
         let extents = match episode {
-            Episode::AbsentMachine | Episode::IdleVolume | Episode::LastingFault => 8,
+            Episode::AbsentMachine | Episode::EveryStanding | Episode::IdleVolume | Episode::LastingFault => {
+                8
+            }
             Episode::Salvage => 24,
             _ => MAPPED_EXTENTS,
         };
         volume.segment_bytes = EXTENT_BYTES * extents;
         volume.min_replicas = u32::from(volume.replicas == 2);
+        if let Some(case) = &self.case {
+            (volume.replicas, volume.min_replicas) = (case.copies(), case.may_go_alone.into());
+            self.operations = 0;
+            self.tests_promises = true;
+        }
         Self {
-            nodes: volume.replicas + usize::from(episode == Episode::LostBlock),
+            nodes: volume.replicas
+                + usize::from(matches!(episode, Episode::LostBlock | Episode::DroppedWrite)),
             local_gateways: false,
             resync_bytes_per_second: Some(1 << 20),
             scrub_bytes_per_second: Some(8 << 20),

@@ -198,7 +198,7 @@ fn verify(world: &mut World, series: Series, backup: Backup) -> Result<Verified,
     }
     let plain = plain(&backup, &bytes);
     let on_disks = world.observer.contents.of(series.volume, snapshot);
-    let is_same = on_disks.is_none_or(|on_disks| on_disks == plain);
+    let is_same = on_disks.is_none_or(|on_disks| super::sources_are_inherited::agree(on_disks, &plain));
     if !is_same || !world.observer.of(series.volume).readings.note_whole(snapshot, plain) {
         return Err(format!(
             "the backup {id} differs from its snapshot {snapshot} of volume {}",

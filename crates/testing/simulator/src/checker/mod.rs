@@ -11,6 +11,7 @@ pub(crate) mod commits_wait_once;
 pub(crate) mod copies_outlast_attachments;
 pub(crate) mod damage_is_named;
 mod ended_sessions_do_not_count;
+mod exemptions;
 mod fenced_is_shut_out;
 mod fills_are_durable;
 mod flushed_is_durable;
@@ -49,9 +50,10 @@ mod volumes_are_isolated;
 pub(crate) mod volumes_share_fairly;
 
 pub(crate) use bounded_memory::{MemoryPeak, check as bounded_memory};
+pub use exemptions::EXEMPTION;
+pub(crate) use exemptions::exempt;
 pub(crate) use no_amnesia::Rotten;
 pub(crate) use no_space_leak::check as no_space_leak;
-pub(crate) use replicas_converge::DAMAGED_AT;
 pub(crate) use space_is_decided_early::Refused;
 pub(crate) use swaps_are_atomic::Swap;
 
@@ -198,9 +200,7 @@ impl Observer {
                 }
             }
             Message::Resync(order) if order.accepts_loss => {
-                self.harm
-                    .resyncs_gave_up
-                    .extend(self.segments.get(&order.replica).map(|segment| segment.volume));
+                self.harm.gave_up.extend(self.segments.get(&order.replica).map(|segment| segment.volume));
             }
             Message::Distrust(order) => self.note(self.harm.distrusted(order.replica)),
             Message::Snapshot(snapshot) => {
@@ -210,6 +210,11 @@ impl Observer {
             Message::Write(write) => {
                 let Some(segment) = self.segment_of(write.replica) else { return };
                 let sent = Sent { segment, epoch: write.epoch, seq: write.seq };
+                if write.lost != 0 {
+                    let offset = self.of(segment.volume).eras.start_of(segment) + write.offset;
+                    let result = self.harm.recorded_as_lost(segment.volume, offset, write.lost);
+                    self.note(result);
+                }
                 let plain = match self.keys.sent(segment, write.offset, &write.data) {
                     Ok(plain) => plain,
                     Err(problem) => return self.note(Err(problem)),
@@ -437,13 +442,4 @@ pub(crate) fn check_volumes(world: &mut World) -> Result<(), String> {
         return sources_are_inherited::check(world, &mut engines);
     }
     group_is_a_cut::check(&world.observer, &shown)
-}
-
-/// Checks what the clients saw, in a run whose lost blocks keep the replicas from being compared.
-pub(crate) fn check_histories(world: &mut World) -> Result<(), String> {
-    let Observer { volumes, contents, .. } = &mut world.observer;
-    for (id, volume) in volumes.iter_mut().filter(|(_, volume)| volume.eras.are_known(contents)) {
-        volume.check_eras(*id, contents).map_err(|problem| format!("volume {id}: {problem}"))?;
-    }
-    Ok(())
 }

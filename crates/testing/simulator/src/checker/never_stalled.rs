@@ -3,7 +3,8 @@
 //! node only.
 //!
 //! If the link to one of two copies is cut, clients wait until the gateway has noticed, and little longer (rule C3).
-//! If it is cut again before their requests can have been answered, those wait for both cuts.
+//! If it is cut again before their requests can have been answered, those wait for both cuts. A rollback adds a little.
+//! A restore has no bound, but only for requests that may need its backup.
 //!
 //! Without faults, no request waits for more than a second while its guest migrates (rule T2).
 //!
@@ -19,6 +20,14 @@ const SLOWEST_SYNC: u64 = 4 * 20;
 
 /// A gateway ends a session after 3 s of silence. The rest is for its report and the managers' decision.
 const CUT_PAUSE_MAX: Nanos = 4 * SECOND;
+
+/// F7: a rollback admits no client until the leases of the last gateway have ended.
+const ROLLBACK_PAUSE_MAX: Nanos = 2 * SECOND;
+
+/// How much longer a client may wait, after so many further cuts and rollbacks.
+pub(crate) fn allowance(cuts: usize, rollbacks: usize) -> Nanos {
+    cuts as u64 * CUT_PAUSE_MAX + rollbacks as u64 * ROLLBACK_PAUSE_MAX
+}
 
 /// The longest that a client may have to wait, whatever happens to one storage node.
 pub(crate) fn bound(setup: &Setup) -> Nanos {
@@ -78,8 +87,8 @@ pub(crate) fn may_be_disconnected(world: &World, id: NodeId) -> bool {
 }
 
 /// Checks how long a client waited for an answer.
-pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
-    let bound = bound(setup);
+pub(crate) fn answered(setup: &Setup, waited: Nanos, allowance: Nanos) -> Result<(), String> {
+    let bound = bound(setup) + allowance;
     if !is_bounded(setup) || waited <= bound {
         return Ok(());
     }
@@ -94,6 +103,6 @@ fn is_bounded(setup: &Setup) -> bool {
 }
 
 /// When a client stops waiting. If that were before the bound, nobody would know whether its request has kept it.
-pub(crate) fn patience(setup: &Setup) -> Nanos {
-    setup.client_timeout.max(if is_bounded(setup) { bound(setup) } else { 0 })
+pub(crate) fn patience(setup: &Setup, allowance: Nanos) -> Nanos {
+    setup.client_timeout.max(if is_bounded(setup) { bound(setup) + allowance } else { 0 })
 }

@@ -21,7 +21,8 @@ pub(crate) fn check(world: &World) -> Result<(), String> {
         }
         let (engine, index) = (node.engine(), process.index);
         let space = engine.space();
-        if space.used_bytes > lost_beyond_ends(world, engine) * EXTENT_BYTES {
+        let is_lost = || space.used_bytes <= lost_beyond_ends(world, engine) * EXTENT_BYTES;
+        if space.used_bytes > 0 && !super::exempt!("space_lost_beyond_a_volume", is_lost()) {
             let snapshots: Vec<_> = engine.replicas().map(|(id, _)| (id, engine.snapshots(id))).collect();
             return Err(format!(
                 "everything is trimmed, but node {index} uses {} bytes, of which {} are being freed; snapshots {snapshots:?}",
@@ -42,8 +43,7 @@ fn lost_beyond_ends(world: &World, engine: &Engine) -> u64 {
                 let info = engine.extent_info(replica.id, View::Live, ExtentIndex(*extent as u32));
                 info.is_ok_and(|info| info.is_none_or(|info| info.loss.is_some()))
             };
-            count +=
-                (within.div_ceil(EXTENT_BYTES)..volume.segment_bytes / EXTENT_BYTES).filter(is_lost).count();
+            count += (within / EXTENT_BYTES..volume.segment_bytes / EXTENT_BYTES).filter(is_lost).count();
         }
     }
     count as u64

@@ -1,14 +1,15 @@
 //! After the faults, all replicas of a segment are equal, bit for bit, and so are their copies of each snapshot.
 
 use crate::world::{NodeProcess, World, options, registers};
+use bytes::Bytes;
 use quoin_cluster::{SnapshotState, Volume};
-use quoin_store::{Engine, ExtentContent, ExtentOutcome, View};
-use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, BootId, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId};
+use quoin_store::{Engine, Error, ExtentContent, ExtentOutcome, View};
+use quoin_types::extent::ExtentInfo;
+use quoin_types::{
+    BLOCK_BYTES, BLOCKS_PER_EXTENT, BootId, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// How a failure says that a block cannot be read.
-pub(crate) const DAMAGED_AT: &str = "is damaged at extent";
 
 /// The registers of each snapshot, with their values.
 pub(crate) type Shown = BTreeMap<SnapshotId, Vec<(u64, u64)>>;
@@ -38,7 +39,7 @@ pub(super) fn check(
             .filter(|snapshot| snapshot.state == SnapshotState::Ready && from < snapshot.size_bytes);
         let views = kept.map(|snapshot| View::Snapshot(snapshot.id)).chain([View::Live]);
         // L5: what is lost beyond the volume's end stays so.
-        let within = volume.size_bytes.saturating_sub(from).next_multiple_of(EXTENT_BYTES);
+        let within = volume.size_bytes.saturating_sub(from);
         let bytes = volume.segment_bytes.min(if world.observer.harm.is_any() { within } else { u64::MAX });
         for view in views {
             world.trace.line(world.now, || format!("{}, segment {index}: {view:?} is compared", volume.name));
@@ -51,7 +52,7 @@ pub(super) fn check(
                     .map_err(|problem| format!("{view:?}: {problem}"))?;
                 match &first {
                     None => first = Some((replica.id, content)),
-                    Some((other, theirs)) => compare((*other, theirs), (replica.id, &content))
+                    Some((other, theirs)) => compare((*other, theirs), (replica.id, &content), bytes)
                         .map_err(|problem| format!("segment {index}, {view:?}: {problem}"))?,
                 }
             }
@@ -74,44 +75,61 @@ pub(super) fn check(
 
 pub(super) fn bytes_of(content: &ExtentContent) -> Result<Vec<u8>, String> {
     let mut whole = vec![0; EXTENT_BYTES as usize];
+    let absent = content.zero_mask | content.loss.blocks;
     let (block_bytes, mut data) = (BLOCK_BYTES as usize, content.data.chunks(BLOCK_BYTES as usize));
-    for block in (0..BLOCKS_PER_EXTENT as usize).filter(|block| content.zero_mask >> block & 1 == 0) {
+    for block in (0..BLOCKS_PER_EXTENT as usize).filter(|block| absent >> block & 1 == 0) {
         let stored = data.next().ok_or("an extent has less data than it says")?;
         whole[block * block_bytes..][..block_bytes].copy_from_slice(stored);
     }
     Ok(whole)
 }
 
+/// As much of an extent as a copy has.
+pub(super) fn read(
+    engine: &mut Engine,
+    replica: ReplicaId,
+    view: View,
+    extent: ExtentIndex,
+) -> Result<ExtentContent, Error> {
+    let outcome = engine.read_extent(replica, view, extent).and_then(|plan| engine.finish_extent(plan));
+    match outcome {
+        Ok(ExtentOutcome::Data(content) | ExtentOutcome::Damaged { rest: content, .. }) => Ok(content),
+        Ok(ExtentOutcome::Retry(_)) => unreachable!("nobody else uses this engine"),
+        Err(Error::Corrupt { .. }) => {
+            Ok(ExtentContent::new(extent, ExtentInfo::unknown(Seq::ZERO), Bytes::new()))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// The blocks of an extent that lie within the first `bytes` of its segment, one bit each.
+fn blocks_within(extent: ExtentIndex, bytes: u64) -> u16 {
+    let count = (bytes - extent.byte_offset()).min(EXTENT_BYTES) / BLOCK_BYTES;
+    !u16::MAX.unbounded_shl(count as u32)
+}
+
+/// The extents with the first `bytes` of a segment, which must all be sound.
 pub(super) fn content(
     engine: &mut Engine,
     replica: ReplicaId,
     view: View,
-    segment_bytes: u64,
+    bytes: u64,
 ) -> Result<Vec<ExtentContent>, String> {
-    let read = |engine: &mut Engine, extent| {
-        let mut plan = engine.read_extent(replica, view, extent)?;
-        plan.run();
-        engine.finish_extent(plan)
+    let sound = |extent: ExtentIndex| match read(engine, replica, view, extent) {
+        Ok(content) if content.loss.blocks & blocks_within(extent, bytes) == 0 => Ok(content),
+        Ok(_) => Err(format!("replica {replica} is damaged at extent {}", extent.0)),
+        Err(error) => Err(format!("replica {replica} cannot be read at extent {}: {error}", extent.0)),
     };
-    let mut extents = Vec::new();
-    for extent in 0..segment_bytes / EXTENT_BYTES {
-        match read(engine, ExtentIndex(extent as u32)) {
-            Ok(ExtentOutcome::Data(content)) => extents.push(content),
-            Ok(_) => return Err(format!("replica {replica} {DAMAGED_AT} {extent}")),
-            Err(error) => {
-                return Err(format!("replica {replica} cannot be read at extent {extent}: {error}"));
-            }
-        }
-    }
-    Ok(extents)
+    (0..bytes.div_ceil(EXTENT_BYTES) as u32).map(ExtentIndex).map(sound).collect()
 }
 
 fn compare(
     (one, ours): (ReplicaId, &[ExtentContent]),
     (other, theirs): (ReplicaId, &[ExtentContent]),
+    bytes: u64,
 ) -> Result<(), String> {
     for (a, b) in ours.iter().zip(theirs) {
-        if (a.zero_mask, &a.data) != (b.zero_mask, &b.data) {
+        if ((a.zero_mask ^ b.zero_mask) & blocks_within(a.extent, bytes)) != 0 || a.data != b.data {
             return Err(format!(
                 "replicas {one} and {other} differ at extent {} (versions {} and {})",
                 a.extent.0, a.version, b.version

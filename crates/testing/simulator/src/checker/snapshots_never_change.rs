@@ -6,6 +6,7 @@
 //! zeros (S3).
 
 use super::replicas_converge::Shown;
+use super::sources_are_inherited::LOST;
 use crate::world::registers;
 use quoin_gateway::core::{ClientOperation, Location, Reply, StatusExtent};
 use quoin_types::block::{BlockState, is_zeros};
@@ -113,7 +114,9 @@ impl Readings {
         }
         for (id, content) in &self.contents {
             let read = registers(0, content)?;
-            if !shown.entry(*id).or_insert_with(|| read.clone()).starts_with(&read) {
+            let on_disks = shown.entry(*id).or_insert_with(|| read.clone());
+            let differs = |(read, stored): (&(u64, u64), &(u64, u64))| read != stored && stored.1 != LOST;
+            if on_disks.len() < read.len() || read.iter().zip(&*on_disks).any(differs) {
                 return Err(format!("snapshot {id} was read with other bytes than its copies have"));
             }
         }

@@ -2,20 +2,31 @@
 //!
 //! Rollbacks divide a volume's epochs into *eras*. Each is checked as a disk of its own, which begins with the contents
 //! of a snapshot or a backup. A snapshot is read from the disks as soon as it is ready, because it may be deleted, and is
-//! checked against the era in which it was taken.
+//! checked against the era in which it was taken. Blocks that no disk has by then are [`LOST`], and only those are left out.
 
-use super::replicas_converge::{Shown, bytes_of, content, open_disks};
+use super::exempt;
+use super::replicas_converge::{Shown, bytes_of, open_disks, read};
 use super::snapshot_is_a_cut::{Windows, Writes};
 use crate::queue::Nanos;
 use crate::world::{World, offset_of, registers};
-use quoin_cluster::{Snapshot, SnapshotState, Volume};
+use quoin_cluster::{Segment, Snapshot, SnapshotState, Volume};
 use quoin_history::{History, Operation, What};
 use quoin_replication::replica::ReplicaMeta;
-use quoin_store::{Engine, View};
-use quoin_types::{EXTENT_BYTES, Seq, SnapshotId, VolumeId, mark};
+use quoin_store::{Engine, ExtentContent, View};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, SegmentId, Seq, SnapshotId, VolumeId, mark};
 use std::collections::BTreeMap;
 
 type Key = (VolumeId, SnapshotId);
+
+/// Stands for the value of a register that no disk had when it was read. No client writes it.
+pub(super) const LOST: u64 = u64::MAX;
+
+/// Whether two contents are the same, apart from blocks that either has lost.
+pub(super) fn agree(one: &[u8], other: &[u8]) -> bool {
+    let is_lost = |block: &[u8]| block.starts_with(&LOST.to_le_bytes());
+    let mut blocks = one.chunks(BLOCK_BYTES as usize).zip(other.chunks(BLOCK_BYTES as usize));
+    one.len() == other.len() && blocks.all(|(one, other)| one == other || is_lost(one) || is_lost(other))
+}
 
 /// The plain bytes of everything that can be a source.
 #[derive(Default)]
@@ -55,12 +66,9 @@ impl Eras {
         }
     }
 
-    /// Whether all that the volume has begun with could be read from the disks.
-    pub(super) fn are_known(&self, contents: &Contents) -> bool {
-        self.origin
-            .into_iter()
-            .chain(self.rollbacks.iter().map(|one| one.to))
-            .all(|key| contents.source(key).is_some())
+    /// The offset of a segment in the volume.
+    pub(super) fn start_of(&self, segment: SegmentId) -> u64 {
+        u64::from(segment.index) * self.segment_bytes
     }
 
     /// What the present era has begun with.
@@ -91,14 +99,34 @@ impl Eras {
         }
         let beginnings = [self.origin].into_iter().chain(self.rollbacks.iter().map(|one| Some(one.to)));
         for (era, beginning) in beginnings.enumerate() {
-            let mut own = beginning.map_or(Ok(History::default()), |key| contents.as_history(key))?;
-            history.operations().iter().filter(|it| era_of(it.epoch) == era).for_each(|it| own.push(*it));
+            let operations = Vec::from_iter(history.operations().iter().filter(|it| era_of(it.epoch) == era));
+            let shown =
+                Vec::from_iter(snapshots.iter().filter(|(id, _)| era_of(windows.epoch_of(**id)) == era));
+            // A copy may have brought a lost block back. Whatever shows there first without having been written was inherited.
+            let inherited = |register: u64| {
+                let is_written = |value: u64| {
+                    operations
+                        .iter()
+                        .any(|it| matches!(it.what, What::Write { value: written, .. } if written == value))
+                };
+                let read = operations.iter().filter_map(|it| match it.what {
+                    What::Read { block, value } => Some((block, value)),
+                    _ => None,
+                });
+                let all = read.chain(shown.iter().flat_map(|(_, values)| values.iter().copied()));
+                let mut values = all.filter(|(other, _)| *other == register).map(|(_, value)| value);
+                values.find(|value| ![0, LOST].contains(value) && !is_written(*value)).unwrap_or(0)
+            };
+            let mut own =
+                beginning.map_or(Ok(History::default()), |key| contents.as_history(key, inherited))?;
+            operations.iter().for_each(|it| own.push(**it));
             history.lossy().iter().for_each(|epoch| own.push_lossy(*epoch));
             let within = |problem| format!("after {era} rollbacks, beginning with {beginning:?}: {problem}");
             quoin_history::check(&own).map_err(|violation| within(violation.to_string()))?;
             let writes = Writes::of(&own);
-            for (id, values) in snapshots.iter().filter(|(id, _)| era_of(windows.epoch_of(**id)) == era) {
-                writes.check(*id, values, windows).map_err(within)?;
+            for (id, values) in shown {
+                let known = Vec::from_iter(values.iter().copied().filter(|(_, value)| *value != LOST));
+                writes.check(*id, &known, windows).map_err(within)?;
             }
         }
         Ok(())
@@ -146,11 +174,17 @@ impl Contents {
         own.map(|((_, id), bytes)| Ok((*id, registers(0, bytes)?))).collect()
     }
 
-    /// A source's contents as durable writes before all others.
-    fn as_history(&self, key: Key) -> Result<History, String> {
+    /// A source's contents as durable writes before all others. `inherited` gives the value of a register that it has lost.
+    fn as_history(&self, key: Key, inherited: impl Fn(u64) -> u64) -> Result<History, String> {
         let bytes = self.source(key).ok_or_else(|| format!("no disk has had the source {key:?}"))?;
         let mut history = History::default();
-        for (block, value) in registers(0, bytes)?.into_iter().filter(|(_, value)| *value != 0) {
+        let known = |(block, value)| {
+            (
+                block,
+                if exempt!("block_of_a_source_is_lost", value == LOST) { inherited(block) } else { value },
+            )
+        };
+        for (block, value) in registers(0, bytes)?.into_iter().map(known).filter(|(_, value)| *value != 0) {
             let what = What::Write { block, value, durable: true };
             history.push(Operation { client: 0, epoch: 0, what, start_ns: 1, end_ns: Some(1) });
         }
@@ -172,23 +206,49 @@ impl Contents {
         bytes.resize((segments * volume.segment_bytes) as usize, 0);
         let parts = volume.segments.iter().zip(bytes.chunks_mut(volume.segment_bytes as usize));
         for (index, (segment, bytes)) in (0..).zip(parts) {
-            let extents = segment.members().find_map(|(replica, _)| {
-                let engine = engines[world.node_index(replica.node)?].as_mut()?;
-                ReplicaMeta::decode(engine.replica(replica.id)?.meta)
-                    .ok()
-                    .filter(|meta| meta.mixed.is_none())?;
-                content(engine, replica.id, View::Snapshot(snapshot.id), volume.segment_bytes).ok()
-            })?;
-            for (extent, bytes) in extents.iter().zip(bytes.chunks_mut(EXTENT_BYTES as usize)) {
-                if extent.version > Seq::ZERO {
-                    let at = index * volume.segment_bytes + extent.extent.byte_offset();
-                    bytes.copy_from_slice(&world.observer.keys.plain(volume.id, at, &bytes_of(extent).ok()?));
+            for (extent, bytes) in (0..).map(ExtentIndex).zip(bytes.chunks_mut(EXTENT_BYTES as usize)) {
+                let content = gather(world, engines, segment, snapshot.id, extent)?;
+                if content.version > Seq::ZERO {
+                    let at = index * volume.segment_bytes + extent.byte_offset();
+                    bytes.copy_from_slice(&world.observer.keys.plain(
+                        volume.id,
+                        at,
+                        &bytes_of(&content).ok()?,
+                    ));
+                }
+                for (block, bytes) in bytes.chunks_mut(BLOCK_BYTES as usize).enumerate() {
+                    if content.loss.blocks >> block & 1 == 1 {
+                        mark!("source.snapshot_begins_with_a_lost_block");
+                        bytes.fill(u8::MAX);
+                    }
                 }
             }
         }
         bytes.truncate(snapshot.size_bytes as usize);
         Some(bytes)
     }
+}
+
+/// An extent of a snapshot, from as many copies as it takes. `None` if no disk has the snapshot.
+fn gather(
+    world: &World,
+    engines: &mut [Option<Engine>],
+    segment: &Segment,
+    snapshot: SnapshotId,
+    extent: ExtentIndex,
+) -> Option<ExtentContent> {
+    let mut copies = segment.members().filter_map(|(replica, _)| {
+        let engine = engines[world.node_index(replica.node)?].as_mut()?;
+        ReplicaMeta::decode(engine.replica(replica.id)?.meta).ok().filter(|meta| meta.mixed.is_none())?;
+        read(engine, replica.id, View::Snapshot(snapshot), extent).ok()
+    });
+    let mut content = copies.next()?;
+    while content.loss.is_some()
+        && let Some(other) = copies.next()
+    {
+        content = if content.loss.is_version_unknown { other } else { content.completed_from(&other) };
+    }
+    Some(content)
 }
 
 /// The snapshots that can be read.
@@ -217,16 +277,11 @@ pub(super) fn check(world: &mut World, engines: &mut [Option<Engine>]) -> Result
     let contents = &world.observer.contents;
     for (volume, snapshot) in readable(world) {
         let bytes = contents.read(world, engines, volume, snapshot);
-        if bytes.is_none() || bytes.as_ref() != contents.snapshots.get(&(volume.id, snapshot.id)) {
+        if !bytes.zip(contents.of(volume.id, snapshot.id)).is_some_and(|(now, first)| agree(&now, first)) {
             return Err(format!("snapshot {} of volume {} has changed or is lost", snapshot.id, volume.id));
         }
     }
     for (id, volume) in &mut world.observer.volumes {
-        // A snapshot may have had a lost block for as long as it existed.
-        if world.observer.harm.is_any() && !volume.eras.are_known(contents) {
-            mark!("source.never_readable");
-            continue;
-        }
         let checked = volume.check_eras(*id, &world.observer.contents);
         checked.map_err(|problem| format!("volume {id}: {problem}"))?;
     }

@@ -3,6 +3,7 @@
 //! write. Such a promotion and the withdrawal of its demotion never both succeed.
 
 use super::restores_are_pinned::identify;
+use super::sources_are_inherited::agree;
 use crate::world::World;
 use quoin_backup::{JobId, Series};
 use quoin_cluster::Volume;
@@ -33,7 +34,7 @@ pub(crate) struct Standbys {
 
 /// Whether a volume has what a backup has. It may be larger.
 fn is_same(volume: &[u8], backup: &[u8]) -> bool {
-    volume.strip_prefix(backup).is_some_and(quoin_types::block::is_zeros)
+    volume.len() >= backup.len() && agree(volume, &[backup, &vec![0; volume.len() - backup.len()]].concat())
 }
 
 /// The managers' state has changed.

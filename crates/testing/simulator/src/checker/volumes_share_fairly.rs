@@ -1,5 +1,5 @@
 //! Volumes share slow disks fairly (E5). One that asks for little is answered about as soon as the device can, whatever its
-//! neighbours write. Two that ask for too much get about the same, however many requests each has open.
+//! neighbours write, and also after a pause. Two that ask for too much get about the same, however many requests each has open.
 
 use crate::queue::{MILLISECOND, Nanos};
 use crate::world::{Habit, World};
@@ -7,15 +7,12 @@ use crate::world::{Habit, World};
 /// The longest wait of the modest volume: two syncs, each behind one budget of write-back and one of large writes, with some
 /// room for a disk's bad moments. Behind all open requests of a neighbour, it would wait twice as long.
 const WAIT_MAX: Nanos = 30 * MILLISECOND;
-/// A node keeps its disk's queue short for 100 ms after a commit. After a longer pause than this, the neighbours may have
-/// filled the queue.
-const PAUSE_MAX: Nanos = 100 * MILLISECOND - WAIT_MAX;
 /// By which factor the rates of two greedy volumes may differ.
 const UNEVEN_MAX: f64 = 1.5;
 
-/// Checks how long a client waited for an answer, after a pause since the answer before.
-pub(crate) fn answered(habit: Option<Habit>, paused: Nanos, waited: Nanos) -> Result<(), String> {
-    if habit == Some(Habit::Modest) && paused <= PAUSE_MAX && waited > WAIT_MAX {
+/// Checks how long a client waited for an answer.
+pub(crate) fn answered(habit: Option<Habit>, waited: Nanos) -> Result<(), String> {
+    if habit == Some(Habit::Modest) && waited > WAIT_MAX {
         return Err(format!("a modest volume waited for {waited} ns beside its neighbours"));
     }
     Ok(())

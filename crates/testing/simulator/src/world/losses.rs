@@ -1,20 +1,26 @@
-//! What the operator does when damage is left that no copy can repair: overwrites the lost ranges, and deletes the
-//! snapshots that have any (rule L5).
+//! What the operator does when damage is left that no copy can repair: follows the advice of the status (rule L5). Lost
+//! ranges are overwritten, rolled back or restored. Snapshots that have any are deleted, and their clones flattened.
 
 use super::World;
 use super::nbd_client::Command;
+use super::promises::BEAT;
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::run::{HEALING_MAX, is_in_sync, step, until};
 use quoin_api::v1;
-use quoin_cluster_manager::member::Request;
+use quoin_cluster::{Snapshot, SnapshotState, Volume};
+use quoin_cluster_manager::member::{Answer, Request};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, VolumeId, mark};
 
 /// Damage that lasts this long is not being repaired. A node asks again for a repair after ten seconds.
 const REPAIR_MAX: Nanos = 14 * SECOND;
 /// How long any request may take while a majority of the copies is in reach, whatever damage they have.
 const ANSWER_MAX: Nanos = 12 * SECOND;
-/// How often the operator looks at the lost ranges, of which only some are listed at a time.
-const PASSES_MAX: u32 = 8;
+/// The same with sources. A request may meet damage in two maps and then in the data, and waits for a repair each time.
+const INHERITED_ANSWER_MAX: Nanos = 3 * ANSWER_MAX;
+/// How often the operator looks at the lost ranges. Only some are listed at a time, and each flattened clone has its own.
+const PASSES_MAX: u32 = 12;
+/// In so many of them, the operator may go back to a snapshot or a backup.
+const PASSES_WITH_ROLLBACKS: u32 = 2;
 /// How often a request is repeated whose connection has ended.
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -37,7 +43,7 @@ impl World {
     }
 
     /// Waits for the repairs, and returns the ranges that are lost all the same.
-    pub(crate) fn find_losses(&mut self) -> Result<Vec<(VolumeId, v1::LostRange)>, String> {
+    fn find_losses(&mut self) -> Result<Vec<(VolumeId, v1::LostRange)>, String> {
         let mut all = Vec::new();
         if self.await_repairs()? {
             for volume in self.managers.volumes().cloned().collect::<Vec<_>>() {
@@ -56,32 +62,108 @@ impl World {
 
     /// Gives up what is lost. The clients must be idle.
     pub(crate) fn give_up_losses(&mut self) -> Result<(), String> {
-        for _ in 0..PASSES_MAX {
-            let lost = self.find_losses()?;
+        let mut lost = Vec::new();
+        for pass in 0..PASSES_MAX {
+            until(self, HEALING_MAX, "the operator gets no answer", |world| !world.operator_waits())?;
+            lost = self.find_losses()?;
             if lost.is_empty() {
                 return Ok(());
             }
             mark!("operator.gives_up_lost_blocks");
-            until(self, HEALING_MAX, "copies do not catch up while blocks are lost", |world| {
-                lost.iter().all(|(id, _)| is_in_sync(world, *id))
-            })?;
-            for (id, range) in lost {
-                self.delete_named_snapshots(id, &range.snapshots)?;
-                if range.live {
-                    self.overwrite(id, range.offset, range.length)?;
-                }
+            for of_one in lost.chunk_by(|one, next| one.0 == next.0) {
+                let ranges = Vec::from_iter(of_one.iter().map(|(_, range)| range));
+                self.give_up_losses_of(of_one[0].0, &ranges, pass < PASSES_WITH_ROLLBACKS)?;
             }
             step(self, SECOND)?;
         }
-        Err("blocks stay lost although they are overwritten".into())
+        Err(format!("blocks stay lost although the advice is followed: {lost:?}"))
+    }
+
+    fn give_up_losses_of(
+        &mut self,
+        id: VolumeId,
+        lost: &[&v1::LostRange],
+        may_go_back: bool,
+    ) -> Result<(), String> {
+        let Some(volume) = self.managers.volume(id).cloned() else { return Ok(()) };
+        let is_hit = |snapshot: &&Snapshot| lost.iter().any(|range| range.snapshots.contains(&snapshot.name));
+        if !volume.is_primary() && !self.heals_by_itself(&volume) {
+            self.open_closed_volumes();
+            return until(self, HEALING_MAX, "the operator gets no answer", |world| !world.operator_waits());
+        }
+        if lost.iter().any(|range| range.live) && volume.is_primary() && self.volumes.contains_key(&id) {
+            until(self, HEALING_MAX, "copies do not catch up while blocks are lost", |world| {
+                is_in_sync(world, id)
+            })?;
+            let is_sound = |one: &&Snapshot| {
+                one.state == SnapshotState::Ready && !one.hidden && one.source.is_none() && !is_hit(one)
+            };
+            let sound = volume.snapshots.iter().rfind(is_sound);
+            if !(may_go_back && self.setup.has_sources && !self.setup.shared && self.go_back(id, sound)?) {
+                for range in lost.iter().filter(|range| range.live) {
+                    self.overwrite(id, range.offset, range.length)?;
+                }
+            }
+        }
+        volume.snapshots.iter().filter(is_hit).try_for_each(|snapshot| self.get_rid_of(&volume, snapshot))
+    }
+
+    /// Rolls a volume back to a sound snapshot, or restores it in place, or neither. Returns whether it did.
+    fn go_back(&mut self, id: VolumeId, sound: Option<&Snapshot>) -> Result<bool, String> {
+        let backup =
+            self.newest_backup_of(id).filter(|_| self.setup.has_restores && self.fault_random.permille(600));
+        let snapshot =
+            sound.filter(|_| backup.is_none() && self.fault_random.permille(700)).map(|one| one.id.0);
+        if backup.is_none() && snapshot.is_none() {
+            return Ok(false);
+        }
+        self.rest_volume(id);
+        step(self, 2 * BEAT)?;
+        let to =
+            v1::SnapshotRef { volume: self.volume_ref(id), id: snapshot.unwrap_or(0), ..Default::default() };
+        let request =
+            v1::RollBackRequest { to: vec![to], backup, accept_loss: vec![id.0], ..Default::default() };
+        let is_accepted = matches!(self.inquire(Request::RollBack(request))?, Some(Answer::Reply(_)));
+        // Stewards must be able to do it, too.
+        if self.fault_random.one_in(2) {
+            self.wake_volumes();
+        }
+        if is_accepted {
+            match snapshot {
+                Some(_) => mark!("operator.rolls_lost_blocks_back"),
+                None => mark!("operator.restores_lost_blocks"),
+            }
+            let has_ended = |volume: &Volume| volume.rollback.is_none() && volume.source.is_none();
+            until(self, 2 * HEALING_MAX, "going back does not end", |world| {
+                world.managers.volume(id).is_some_and(has_ended)
+            })?;
+        }
+        self.wake_volumes();
+        if is_accepted {
+            self.demand(id, Command::Read, 0, self.volumes[&id].setup.size_bytes())?;
+        }
+        Ok(is_accepted)
+    }
+
+    /// D3: a deleted snapshot stays while a volume or a snapshot inherits from it.
+    fn get_rid_of(&mut self, volume: &Volume, snapshot: &Snapshot) -> Result<(), String> {
+        let heirs = self.state().map(|state| Vec::from_iter(state.dependents(snapshot.id).cloned()));
+        for heir in heirs.into_iter().flatten().filter(|heir| heir.id != volume.id) {
+            mark!("operator.flattens_a_clone_with_lost_blocks");
+            self.inquire(Request::FlattenVolume(v1::FlattenVolumeRequest {
+                volume: self.volume_ref(heir.id),
+            }))?;
+            for earlier in heir.snapshots.iter().filter(|one| one.source.is_some()) {
+                self.get_rid_of(&heir, earlier)?;
+            }
+        }
+        self.delete_named_snapshots(volume.id, std::slice::from_ref(&snapshot.name))
     }
 
     pub(super) fn delete_named_snapshots(&mut self, id: VolumeId, names: &[String]) -> Result<(), String> {
+        let Some(volume) = self.managers.volume(id).map(|volume| volume.name.clone()) else { return Ok(()) };
         for name in names {
-            let request = v1::DeleteSnapshotRequest {
-                volume: self.volumes[&id].setup.name.clone(),
-                name: name.clone(),
-            };
+            let request = v1::DeleteSnapshotRequest { volume: volume.clone(), name: name.clone() };
             self.inquire(Request::DeleteSnapshot(request))?;
         }
         Ok(())
@@ -120,7 +202,9 @@ impl World {
         offset: u64,
         length: u64,
     ) -> Result<bool, String> {
-        let usual = std::mem::replace(&mut self.setup.client_timeout, 2 * ANSWER_MAX);
+        let may_inherit = self.setup.has_sources && self.observer.harm.is_any();
+        let answer_max = if may_inherit { INHERITED_ANSWER_MAX } else { ANSWER_MAX };
+        let usual = std::mem::replace(&mut self.setup.client_timeout, 2 * answer_max);
         for _ in 0..ATTEMPTS_MAX {
             // Clients that have waited too long have gone to different gateways.
             self.send_clients_to(id, self.wanted_gateway(id));
@@ -138,7 +222,7 @@ impl World {
                 _ => self.ask_zero(client, command, offset, length, true, false),
             }
             let hangs = format!("a request hangs: {command:?} at byte {offset} is not answered");
-            until(self, ANSWER_MAX, &hangs, |world| world.clients[client].is_idle())?;
+            until(self, answer_max, &hangs, |world| world.clients[client].is_idle())?;
             if (self.workload.answered, self.workload.io_errors) != before {
                 self.setup.client_timeout = usual;
                 return Ok(self.workload.io_errors == before.1);

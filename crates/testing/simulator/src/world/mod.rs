@@ -46,7 +46,7 @@ pub(crate) use bucket::{is_head, key_file, series_of};
 pub(crate) use client::Habit;
 pub(crate) use client::{Client, Workload, offset_of, registers};
 pub(crate) use defects::Defect;
-pub(crate) use episodes::Episode;
+pub(crate) use episodes::{Case, Episode};
 pub(crate) use keys::{KEY_NAMES, unwrap_key};
 pub(crate) use manager::HEARTBEAT;
 pub(crate) use network::{ConnId, Machine, Process};
@@ -233,8 +233,8 @@ pub(crate) struct World {
     pub(crate) link_cut_until: Nanos,
     /// When the last such cut ends.
     pub(crate) link_back_at: Nanos,
-    /// When one last began so soon after the one before that a request may have waited for both.
-    pub(crate) link_flapped_at: Nanos,
+    /// When one began so soon after the one before that a request may have waited for both.
+    pub(crate) link_flaps: Vec<Nanos>,
     /// The most memory and journal that processes have held for others.
     pub(crate) memory_peak: MemoryPeak,
     /// What went wrong.
@@ -283,7 +283,7 @@ impl World {
             steady_since: None,
             link_cut_until: 0,
             link_back_at: 0,
-            link_flapped_at: 0,
+            link_flaps: Vec::new(),
             memory_peak: MemoryPeak::default(),
             problem: None,
             setup,

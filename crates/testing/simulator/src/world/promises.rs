@@ -4,18 +4,21 @@
 use super::manager::HEARTBEAT;
 use super::nbd_client::Command;
 use super::{Machine, Process, World};
+use crate::checker::exempt;
 use crate::queue::{Nanos, SECOND};
-use crate::run::{HEALING_MAX, step, until};
+use crate::run::{HEALING_MAX, report, step, until};
 use quoin_api::v1::{self, Condition};
 use quoin_cluster::Volume;
 use quoin_cluster_manager::member::{Answer, Reply, Request};
+use quoin_replication::writer::VoterHealth;
 use quoin_types::{VolumeId, mark};
+use std::collections::BTreeSet;
 
 pub(super) const BEAT: Nanos = HEARTBEAT.as_nanos() as Nanos;
 /// How long a fault may go unnoticed, as the manual states it.
 pub(super) const UNNOTICED_MAX: Nanos = 40 * BEAT;
 /// The same for what a fault has left behind, once all processes run again.
-const AFTERMATH_MAX: Nanos = 5 * BEAT;
+pub(super) const AFTERMATH_MAX: Nanos = 5 * BEAT;
 /// Longer than any run.
 pub(super) const FOR_EVER: Nanos = 86_400 * SECOND;
 
@@ -82,22 +85,56 @@ impl World {
     pub(super) fn test_promise(&mut self) -> Result<bool, String> {
         let node = self.fault_random.index(self.nodes.len());
         if self.nodes[node].node.is_some() && self.fault_random.one_in(2) {
-            let granted = self.announce_maintenance(node, 600_000)?;
-            if let Some(nodes) = &granted {
-                mark!("promises.maintenance_is_tested");
-                // It says nothing about volumes that have no copy there, or that are waiting for that machine already.
-                let id = self.nodes[node].id();
-                let is_down = nodes.iter().all(|node| node.health() == v1::NodeHealth::Unreachable);
-                let is_promised = |volume: &Volume| {
-                    volume.replicas().any(|(.., copy)| copy.node == id) && (!is_down || has_spare(volume))
-                };
-                self.do_without(self.nodes[node].machine, is_promised)
-                    .map_err(|why| format!("maintenance was granted, but {why}"))?;
-            }
-            // It may also have been granted without an answer.
-            self.announce_maintenance(node, 0)?;
-            return Ok(granted.is_some());
+            return self.test_maintenance(node);
         }
+        let machine = match self.fault_random.below(6) {
+            0 => self.gateways[self.fault_random.index(self.gateways.len())].machine,
+            1 => self.managers.members[self.managers.leader()].machine,
+            _ => self.nodes[node].machine,
+        };
+        self.test_verdict(machine)
+    }
+
+    /// Returns whether it was granted.
+    pub(super) fn test_maintenance(&mut self, node: usize) -> Result<bool, String> {
+        let id = self.nodes[node].id();
+        // The managers learn of a copy that has just come back only with the gateway's next report.
+        let mut in_use = self.volumes_in_sync_on(node);
+        if self.state().is_some_and(|state| state.nodes().get(&id).is_some_and(|it| !it.health.is_online())) {
+            step(self, AFTERMATH_MAX)?;
+            in_use = &in_use & &self.volumes_in_sync_on(node);
+        }
+        let granted = self.announce_maintenance(node, 600_000)?;
+        if let Some(nodes) = &granted {
+            mark!("promises.maintenance_is_tested");
+            let is_unheard = nodes.iter().all(|node| node.health() == v1::NodeHealth::Unreachable);
+            let is_promised = |volume: &Volume| {
+                let is_waiting = is_unheard && !has_spare(volume) && !in_use.contains(&volume.id);
+                // It says nothing about volumes that have no copy there.
+                volume.replicas().any(|(.., copy)| copy.node == id)
+                    && !exempt!("volume_waits_for_the_machine_already", is_waiting)
+            };
+            self.do_without(self.nodes[node].machine, is_promised)
+                .map_err(|why| format!("maintenance was granted, but {why}"))?;
+        }
+        // It may also have been granted without an answer.
+        self.announce_maintenance(node, 0)?;
+        Ok(granted.is_some())
+    }
+
+    /// The volumes whose gateways have a copy in sync on this node.
+    fn volumes_in_sync_on(&self, node: usize) -> BTreeSet<VolumeId> {
+        let reports = self.volumes.keys().filter_map(|id| report(self, *id));
+        let using = reports.filter(|it| {
+            it.replicas
+                .iter()
+                .any(|copy| copy.node == self.nodes[node].name && copy.health == VoterHealth::InSync)
+        });
+        using.map(|report| report.volume).collect()
+    }
+
+    /// Returns whether the status has promised anything.
+    pub(super) fn test_verdict(&mut self, machine: Machine) -> Result<bool, String> {
         let status = self.status()?;
         let verdict = status.verdict.unwrap_or_default();
         let is_all = verdict.condition() == Condition::Safe;
@@ -105,11 +142,6 @@ impl World {
             return Ok(false);
         }
         mark!("promises.verdict_is_tested");
-        let machine = match self.fault_random.below(6) {
-            0 => self.gateways[self.fault_random.index(self.gateways.len())].machine,
-            1 => self.managers.members[self.managers.leader()].machine,
-            _ => self.nodes[node].machine,
-        };
         self.do_without(machine, |volume| is_all || (has_spare(volume) && volume.source.is_none()))
             .map_err(|why| format!("the status said {:?}, but {why}", verdict.text))?;
         Ok(true)

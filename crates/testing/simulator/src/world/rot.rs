@@ -81,7 +81,9 @@ impl World {
         let Some((segment, extent)) = self.draw_extent(id, 0) else { return };
         let Some(place) = self.victim(id, segment, extent) else { return };
         if self.setup.rot != Some(Spread::ByExtent) && self.fault_random.permille(BAD_SECTOR_PERMILLE) {
-            return self.spoil_map_sector(place);
+            self.spoil_map_sector(place);
+            let others = self.further_victims(place, segment);
+            return others.into_iter().for_each(|place| self.spoil_map_sector(place));
         }
         let snapshots = self.managers.volume(id).into_iter().flat_map(|volume| &volume.snapshots);
         let views: Vec<View> =
@@ -89,14 +91,38 @@ impl World {
         let view = self.fault_random.pick(&views);
         let Some(block) = self.any_block(place, view) else { return };
         self.damage_block(place, view, block);
-        if self.setup.rot == Some(Spread::Anywhere) && self.fault_random.permille(AGAIN_PERMILLE) {
-            for node in 0..self.nodes.len() {
-                if let Some(place) =
-                    self.place_of(id, segment, extent, node).filter(|_| self.fault_random.permille(800))
-                {
-                    self.damage_block(place, view, block);
-                }
+        for place in self.further_victims(place, segment) {
+            self.damage_block(place, view, block);
+        }
+    }
+
+    /// Now and then, the same extent on most other copies.
+    fn further_victims(&mut self, first: Place, segment: usize) -> Vec<Place> {
+        if self.setup.rot != Some(Spread::Anywhere) || !self.fault_random.permille(AGAIN_PERMILLE) {
+            return Vec::new();
+        }
+        let others = (0..self.nodes.len()).filter(|node| *node != first.node);
+        let mut places = Vec::from_iter(
+            others.filter_map(|node| self.place_of(first.volume, segment, first.extent.0.into(), node)),
+        );
+        places.retain(|_| self.fault_random.permille(800));
+        places
+    }
+
+    /// Destroys a block of a volume or of its map on all copies. A standby is hit first, because there are few.
+    pub(crate) fn destroy_a_block(&mut self) {
+        let ids = self.volume_ids();
+        let any = self.fault_random.pick(&ids);
+        let id = ids.into_iter().find(|id| self.closed_volume(*id).is_some()).unwrap_or(any);
+        let Some((segment, extent)) = self.draw_extent(id, 0) else { return };
+        let places =
+            Vec::from_iter((0..self.nodes.len()).filter_map(|node| self.place_of(id, segment, extent, node)));
+        let block = places.first().and_then(|place| self.any_block(*place, View::Live));
+        match block.filter(|_| self.fault_random.one_in(2)) {
+            Some(block) => {
+                places.into_iter().for_each(|place| _ = self.damage_block(place, View::Live, block));
             }
+            None => places.into_iter().for_each(|place| self.spoil_map_sector(place)),
         }
     }
 
@@ -307,6 +333,7 @@ impl World {
     fn note_damage(&mut self, place: Place, bytes: std::ops::Range<u64>) {
         self.trace.line(self.now, || format!("the bytes {bytes:?} are damaged in {place:?}"));
         self.observer.harm.damaged(place.volume, bytes, place.replica);
+        self.observer.harm.last_at = self.now;
     }
 }
 

@@ -132,7 +132,8 @@ impl World {
         let segment_bytes = EXTENT_BYTES * random.pick(&[4, 8, 16]);
         let setup = VolumeSetup {
             name: format!("clone-{}", self.clones.count),
-            segments: size_bytes.div_ceil(segment_bytes) as u32 + u32::from(random.permille(100)),
+            segments: (size_bytes + self.volumes[&like].setup.cut_bytes).div_ceil(segment_bytes) as u32
+                + u32::from(random.permille(100)),
             segment_bytes,
             clients: random.between(1, CLONE_CLIENTS_MAX) as usize + usize::from(self.setup.shared),
             key: (self.setup.has_keys && random.permille(700)).then(|| random.pick(&KEY_NAMES)),

@@ -50,6 +50,23 @@ impl World {
         quoin_mover::newest(self.observer.backups.listed(series)).cloned()
     }
 
+    /// The newest backup of a volume's own series.
+    pub(super) fn newest_backup_of(&mut self, volume: VolumeId) -> Option<v1::BackupRef> {
+        let series = Series { cluster: self.managers.cluster?, volume };
+        self.newest_backup(series).map(|backup| reference(series, &backup))
+    }
+
+    /// B7: whether it is a standby that will get its lost blocks back from a backup.
+    pub(super) fn heals_by_itself(&mut self, volume: &Volume) -> bool {
+        let Some(standby) = &volume.standby else { return false };
+        let newest = self.newest_backup(series_of(standby));
+        let is_reached = newest.is_some_and(|newest| fallback(volume).is_some_and(|(_, id)| id == newest.id));
+        if is_reached {
+            mark!("standbys.lost_blocks_are_restored");
+        }
+        is_reached
+    }
+
     /// Takes one step towards a move between sites, and schedules the next.
     pub(crate) fn act_on_standbys(&mut self) {
         if self.healed {

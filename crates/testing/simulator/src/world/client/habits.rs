@@ -7,11 +7,13 @@ use quoin_types::BLOCK_BYTES;
 const LOG_BYTES: u64 = 4 << 20;
 const LARGE_BYTES: u64 = 1 << 20;
 const LARGE_DEPTH: usize = 4;
+/// The average pause of a modest client. It is long enough for its neighbours to fill a disk's queue.
+const PAUSE: Nanos = 300 * MILLISECOND;
 
 /// What the client of a volume does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Habit {
-    /// Appends to a log durably, and reads from it, with one request at a time.
+    /// Appends to a log durably, and reads from it, with one request at a time. Now and then it pauses.
     Modest,
     /// Appends so many bytes to a log, and flushes. A volume's further clients write beside it.
     Commits { bytes: u64 },
@@ -31,6 +33,13 @@ impl World {
         // Nobody is greedy before all have begun.
         match if self.steady_since.is_some() { habit } else { Habit::Modest } {
             Habit::Modest => {
+                if open == 0
+                    && self.steady_since.is_some()
+                    && self.setup.culprit.is_none()
+                    && random.one_in(20)
+                {
+                    return PAUSE;
+                }
                 if open == 0 && logged > 0 && random.permille(300) {
                     let written = random.below(logged.min(blocks)) * BLOCK_BYTES;
                     self.ask_read(index, written, BLOCK_BYTES, false);

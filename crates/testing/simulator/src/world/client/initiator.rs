@@ -121,6 +121,7 @@ impl World {
             values: vec![(LOCK, value)],
             expected: Some(expected),
             is_last: false,
+            may_need_source: true,
             turn: None,
             before: Before::default(),
         };

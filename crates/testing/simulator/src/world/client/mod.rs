@@ -8,6 +8,7 @@ mod initiator;
 mod log;
 mod relay;
 mod requests;
+mod waits;
 
 pub(crate) use guest::Role;
 pub(crate) use habits::Habit;
@@ -17,7 +18,7 @@ use super::full::NO_SPACE;
 use super::nbd_client::{Command, NbdClient, ServerEvent};
 use super::network::{CALLER, ConnId};
 use super::{Event, Process, World};
-use crate::checker::{Acknowledged, never_stalled, volumes_share_fairly};
+use crate::checker::{Acknowledged, never_stalled};
 use crate::faults::Kind;
 use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::VolumeSetup;
@@ -26,10 +27,11 @@ use device::Device;
 use initiator::{Initiator, LOCK};
 use quoin_history::{Operation, What};
 use quoin_types::random::Random;
-use quoin_types::{BLOCK_BYTES, Durability, Generation, VolumeId, mark};
+use quoin_types::{BLOCK_BYTES, Durability, Generation, VolumeId};
 use relay::Relay;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use waits::Delays;
 
 /// The unit in which parts of blocks are written. In blocks where that may happen, each cell is a register of its own.
 const CELL_BYTES: u64 = 512;
@@ -95,6 +97,7 @@ pub(super) struct Pending {
     expected: Option<u64>,
     /// Whether the request belongs to the last round, where none may fail.
     is_last: bool,
+    may_need_source: bool,
     /// On a shared volume, the turn that has answered it.
     turn: Option<u64>,
     pub(super) before: Before,
@@ -128,7 +131,6 @@ pub(crate) struct Client {
     pub(super) role: Role,
     /// How many answers it has got.
     pub(crate) answers: u64,
-    answered_at: Nanos,
     conn: Option<ConnId>,
     gateway: usize,
     protocol: Protocol,
@@ -139,8 +141,7 @@ pub(crate) struct Client {
     next_cookie: u64,
     timer: u64,
     opened_at: Nanos,
-    /// When it last acted at a time at which its waiting has no bound.
-    unbounded_at: Option<Nanos>,
+    delays: Delays,
     /// Whether its volume is deleted, so that it does nothing any more.
     pub(crate) is_retired: bool,
 }
@@ -156,7 +157,6 @@ impl Client {
             habit: None,
             role: Role::Works,
             answers: 0,
-            answered_at: 0,
             conn: None,
             gateway: 0,
             protocol,
@@ -167,7 +167,7 @@ impl Client {
             next_cookie: 0,
             timer: 0,
             opened_at: 0,
-            unbounded_at: None,
+            delays: Delays::default(),
             is_retired: false,
         }
     }
@@ -230,28 +230,11 @@ impl World {
         if self.clients[index].timer != timer || self.clients[index].is_retired {
             return;
         }
-        // A restore may need a download, whose time has no bound. A rollback admits no client until the leases of the
-        // last gateway have ended (F7), and it waits them out if it overtakes their release.
-        let volume = self.managers.volume(self.clients[index].volume);
-        let awaits_rollback = volume.is_some_and(|volume| volume.rollback.is_some());
-        if awaits_rollback || volume.is_some_and(|volume| volume.restoring().is_some()) {
-            self.clients[index].unbounded_at = Some(self.now);
-        }
-        let client_timeout = never_stalled::patience(&self.setup);
+        let gives_up = self.loses_patience(index);
         let client = &self.clients[index];
         let Some(conn) = client.conn else { return self.open_export(index) };
-        let oldest = client.pending.values().map(|pending| pending.start).min();
-        let waits_since = if client.is_connected() { oldest } else { Some(client.opened_at) };
-        // Once the faults have ended, giving up would hide a request that never gets its turn.
         let persists = self.setup.shared && self.healed && !client.is_idle();
-        if !persists && waits_since.is_some_and(|since| self.now - since > client_timeout) {
-            if self.must_be_quick(index, waits_since.unwrap_or_default()) {
-                let what = if oldest.is_some() { "a request" } else { "its export" };
-                let in_time = never_stalled::answered(&self.setup, client_timeout + 1);
-                self.fail_if(in_time.map_err(|problem| format!("client {index}: {problem}: {what}")));
-            } else if awaits_rollback {
-                mark!("source.client_gives_up_during_rollback");
-            }
+        if gives_up {
             // Another gateway may answer.
             if !self.healed {
                 self.clients[index].target = self.workload.random.index(self.setup.gateways);
@@ -294,7 +277,7 @@ impl World {
         }
         let gap = if self.workload.active { self.setup.request_gap } else { 100 * MILLISECOND };
         let wait = self.workload.random.wait(gap);
-        self.arm_client(index, wait.min(client_timeout));
+        self.arm_client(index, wait.min(never_stalled::patience(&self.setup, 0)));
     }
 
     /// Disconnects a volume's clients until a given time.
@@ -353,6 +336,7 @@ impl World {
             return;
         }
         client.conn = None;
+        client.delays.connection_ended();
         let pending = std::mem::take(&mut client.pending);
         for pending in pending.values() {
             self.device_leaves(index, pending);
@@ -401,16 +385,7 @@ impl World {
             return self.fail(format!("client {index} received an answer without a request"));
         };
         self.clients[index].answers += 1;
-        let paused = pending.start.saturating_sub(self.clients[index].answered_at);
-        self.clients[index].answered_at = self.now;
-        if self.must_be_quick(index, pending.start) && self.setup.culprit.is_none() {
-            let waited = self.now - pending.start;
-            let in_time = never_stalled::answered(&self.setup, waited)
-                .and_then(|()| volumes_share_fairly::answered(self.clients[index].habit, paused, waited));
-            self.fail_if(
-                in_time.map_err(|problem| format!("client {index}: {problem}: {:?}", pending.command)),
-            );
-        }
+        self.check_answer_time(index, &pending);
         match answer {
             Ok(data) => {
                 self.succeeded(index, pending, &data);
@@ -427,6 +402,7 @@ impl World {
                     self.fail_if(self.observer.harm.failed(
                         self.clients[index].volume,
                         bytes,
+                        pending.command == Command::Read,
                         self.setup.has_sources,
                     ));
                 }
@@ -442,6 +418,7 @@ impl World {
         let Acknowledged { volume: id, epoch, .. } = self.acknowledgement(index, &pending);
         let Pending { command, offset, length, before, start, .. } = pending;
         self.workload.answered += 1;
+        self.clients[index].delays.succeeded(&pending);
         self.workload.last_open -= u64::from(pending.is_last);
         if matches!(command, Command::Read | Command::Write) {
             let result = self.observer.of(id).fences.served(epoch, start);
@@ -476,18 +453,6 @@ impl World {
         let epoch = pending.turn.unwrap_or(epoch);
         let durable = pending.fua || self.volumes[&volume].setup.durability == Durability::WriteThrough;
         Acknowledged { volume, epoch, start: pending.start, end: self.now, values: &pending.values, durable }
-    }
-
-    /// Whether a request was made after the cluster was set up and before it was healed.
-    fn is_steady(&self, start: Nanos) -> bool {
-        !self.healed && self.steady_since.is_some_and(|since| start >= since)
-    }
-
-    /// Whether the bounds on waiting apply to a request.
-    fn must_be_quick(&self, index: usize, start: Nanos) -> bool {
-        self.is_steady(start)
-            && start >= self.link_flapped_at
-            && self.clients[index].unbounded_at.is_none_or(|at| at < start)
     }
 
     /// Checks an answer of a gateway against the configurations that the gateway has used since the request.

@@ -253,7 +253,7 @@ impl World {
             }
         };
         let (offset, length) = (range.0, u64::from(range.1));
-        let volume = client.volume;
+        let (volume, may_need_source) = (client.volume, client.delays.may_need_source(offset, length));
         if self.setup.shared {
             self.observer.of(volume).turns.written.extend(values.iter().map(|(_, value)| (*value, conn)));
         }
@@ -269,6 +269,7 @@ impl World {
                 values,
                 expected: None,
                 is_last,
+                may_need_source,
                 turn: None,
                 before,
             },

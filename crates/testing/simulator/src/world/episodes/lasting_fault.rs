@@ -128,7 +128,7 @@ impl World {
         })
     }
 
-    fn separate(&mut self, machines: &[Machine]) {
+    pub(super) fn separate(&mut self, machines: &[Machine]) {
         for from in machines {
             machines.iter().for_each(|to| self.network.sever(*from, *to));
         }

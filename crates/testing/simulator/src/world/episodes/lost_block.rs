@@ -98,7 +98,7 @@ impl World {
     }
 
     /// The operator does not wait for a node, and has its copy rebuilt on the spare one.
-    fn replace_copy(&mut self, subject: &Subject, node: usize) -> Result<(), String> {
+    pub(super) fn replace_copy(&mut self, subject: &Subject, node: usize) -> Result<(), String> {
         let (volume, from) = (self.volumes[&subject.id].setup.name.clone(), self.nodes[node].name.clone());
         self.operate(Request::MoveReplica(v1::MoveReplicaRequest {
             volume,
@@ -106,7 +106,7 @@ impl World {
             from,
             to: String::new(),
         }));
-        until(self, HEALING_MAX, "a copy with a lost block is not replaced", |world| {
+        until(self, HEALING_MAX, "a copy is not replaced", |world| {
             world
                 .managers
                 .volume(subject.id)

@@ -3,11 +3,14 @@
 
 mod absent_machine;
 mod dropped_write;
+mod every_standing;
 mod idle_volume;
 mod lasting_fault;
 mod lost_block;
 mod reverted_disk;
 mod salvage;
+
+pub(crate) use every_standing::Case;
 
 use super::nbd_client::Command;
 use super::{Process, World};
@@ -24,6 +27,7 @@ use serde::Deserialize;
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Episode {
     AbsentMachine,
+    EveryStanding,
     IdleVolume,
     LastingFault,
     LostBlock,
@@ -33,6 +37,7 @@ pub(crate) enum Episode {
 }
 
 /// The volume of an episode. It begins with one segment.
+#[derive(Clone)]
 struct Subject {
     id: VolumeId,
     size_bytes: u64,
@@ -52,6 +57,7 @@ impl World {
         self.await_all_copies()?;
         match episode {
             Episode::AbsentMachine => self.do_without_a_machine(&subject),
+            Episode::EveryStanding => self.try_a_standing(&subject),
             Episode::IdleVolume => self.harm_an_idle_volume(&subject),
             Episode::LastingFault => self.live_with_a_fault(&subject),
             Episode::LostBlock => self.lose_a_block(&subject),

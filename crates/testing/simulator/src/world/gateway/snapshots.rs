@@ -202,7 +202,11 @@ impl World {
             {
                 Ok(())
             }
-            (Err(Failure::Damaged | Failure::DamagedInReach), _) if has_rotted => Ok(()),
+            (Err(Failure::Damaged | Failure::DamagedInReach), _)
+                if crate::checker::exempt!("snapshot_unreadable_after_rot", has_rotted) =>
+            {
+                Ok(())
+            }
             (Err(failure), _) => Err(format!("it fails without a reason: {failure:?}")),
         };
         self.fail_if(result.map_err(|problem| format!("{of:?}, {operation:?}: {problem}")));

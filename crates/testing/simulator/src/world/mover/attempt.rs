@@ -7,6 +7,7 @@ use quoin_api::v1;
 use quoin_backup::{Calls, Error, Order, Progress, Source, SourceCall, Task};
 use quoin_mover::{BackUp, Feed, Work, failed, subject};
 use quoin_replication::reader::SnapshotRef;
+use quoin_replication::writer::Failure;
 use quoin_types::ClusterId;
 use std::pin::pin;
 use std::rc::Rc;
@@ -16,8 +17,8 @@ pub(super) struct Attempt {
     pub(super) progress: Rc<Progress>,
 }
 
-/// Answers the calls of a backup until it ends. If a request fails, so do all calls.
-async fn feed(mut snapshot: Snapshot, mut calls: Calls<SourceCall>) {
+/// Answers the calls of a backup until it ends. If a request fails, so do all calls. Returns where it has met lost blocks.
+async fn feed(mut snapshot: Snapshot, mut calls: Calls<SourceCall>) -> Option<u64> {
     let mut feed = Feed::default();
     loop {
         let event = match select(pin!(calls.next()), pin!(snapshot.next())).await {
@@ -27,7 +28,8 @@ async fn feed(mut snapshot: Snapshot, mut calls: Calls<SourceCall>) {
         match event {
             Either::Left(Some(call)) => snapshot.submit(feed.on_call(call)),
             Either::Right((offset, Ok(answer))) => feed.on_answer(offset, answer),
-            Either::Left(None) | Either::Right((_, Err(_))) => return,
+            Either::Right((offset, Err(Failure::Damaged | Failure::DamagedInReach))) => return Some(offset),
+            Either::Left(None) | Either::Right((_, Err(_))) => return None,
         }
     }
 }
@@ -58,7 +60,8 @@ impl World {
                     drop(source);
                     outcome
                 };
-                join(job, feed(snapshot, calls)).await.0
+                let (outcome, lost) = join(job, feed(snapshot, calls)).await;
+                outcome.map_err(|error| lost.map_or(error, Error::LostBlocks))
             };
             work.run(&repository, &shared, back_up).await
         });

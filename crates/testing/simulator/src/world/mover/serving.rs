@@ -42,7 +42,7 @@ impl Surroundings for Host {
 async fn ask(mark: &mut Snapshot, request: Request) -> Result<Answer, MarkError> {
     mark.submit(request);
     mark.next().await.1.map_err(|failure| match failure {
-        Failure::DamagedInReach => MarkError::Damaged,
+        Failure::Damaged | Failure::DamagedInReach => MarkError::Damaged,
         failure => MarkError::Unavailable(format!("{failure:?}")),
     })
 }
