@@ -1,6 +1,5 @@
 //! Whether enough of a segment's voters remain, and with what margin. Callers decide which copies count.
 
-use quoin_api::v1::{self, ReplicaRole};
 use quoin_types::quorum;
 
 /// How many of some voters are good.
@@ -47,18 +46,6 @@ impl Tally {
     }
 }
 
-/// The voters of a segment before and after the change in progress. Each half needs its own majority (rule C1). They
-/// differ only in a joint configuration.
-pub fn halves(segment: &v1::Segment) -> [Vec<&v1::Replica>; 2] {
-    [ReplicaRole::Outgoing, ReplicaRole::Incoming].map(|role| {
-        segment
-            .replicas
-            .iter()
-            .filter(|replica| [ReplicaRole::Voter, role].contains(&replica.role()))
-            .collect()
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,15 +61,5 @@ mod tests {
             [(Some(1), 0), (Some(0), 0), (None, 1), (None, 2)]
         );
         assert_eq!([margin(2, 4), margin(1, 2), margin(0, 0)], [(None, 1); 3]);
-    }
-
-    #[test]
-    fn a_joint_configuration_has_two_halves_without_its_learners() {
-        let roles = [ReplicaRole::Voter, ReplicaRole::Outgoing, ReplicaRole::Incoming, ReplicaRole::Learner];
-        let replica =
-            |(id, role): (u64, ReplicaRole)| v1::Replica { id, role: role.into(), ..Default::default() };
-        let segment = v1::Segment { replicas: (1..).zip(roles).map(replica).collect(), ..Default::default() };
-        let ids = halves(&segment).map(|half| Vec::from_iter(half.iter().map(|replica| replica.id)));
-        assert_eq!(ids, [[1, 2], [1, 3]]);
     }
 }

@@ -7,6 +7,7 @@ pub mod convert;
 mod difference;
 mod disk_errors;
 mod freeze;
+mod halves;
 mod history;
 pub mod measured;
 pub mod packed;

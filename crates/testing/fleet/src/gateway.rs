@@ -6,7 +6,6 @@ use crate::sources::Work;
 use crate::{Layout, Managers};
 use quoin_api::v1::{self, ReplicaHealth, ReplicaRole};
 use quoin_cluster::State;
-use quoin_cluster::majority::halves;
 use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::GatewayWatch;
 use quoin_types::{GatewayId, Moment, NodeId};
@@ -350,7 +349,8 @@ impl Gateway {
                     || self.failed.contains(&replica.id)
             };
             let taking = volume.snapshots.iter().filter(|one| one.state() == v1::SnapshotState::Taking);
-            let pairs = volume.segments.iter().flat_map(halves).filter(|voters| voters.len() == 2);
+            let pairs =
+                volume.segments.iter().flat_map(v1::Segment::halves).filter(|voters| voters.len() == 2);
             *served = Served {
                 paired: pairs.flatten().map(|voter| voter.node).collect(),
                 taken: taking.map(|snapshot| snapshot.id).collect(),

@@ -7,8 +7,9 @@
 
 use super::Duty;
 use crate::findings::troubles::{Trouble, Troubles};
-use crate::live::{AttachmentReport, Health, ReplicaReport};
+use crate::live::AttachmentReport;
 use crate::view::View;
+use quoin_api::v1::{ReplicaHealth, ReplicaReport};
 use quoin_cluster::planner::repair::patience_with;
 use quoin_cluster::{ClusterTime, Command, Replica, Segment, SegmentAt, Volume, VolumeStage};
 use quoin_types::{Epoch, NodeId, ReplicaId, SegmentId};
@@ -129,7 +130,7 @@ impl Troubles {
         }
         trouble.in_sync_since = None;
         let reported = report.replica(replica.id);
-        let catching_up = reported.filter(|reported| reported.health == Health::CatchingUp);
+        let catching_up = reported.filter(|reported| reported.health() == ReplicaHealth::CatchingUp);
         if catching_up.is_some_and(|reported| trouble.advances(report.epoch, reported)) {
             // A new copy is judged by its progress alone: it may take hours, and a slow one is cut off now and then.
             trouble.idle = if trouble.is_new { Duration::ZERO } else { trouble.missed };
@@ -200,14 +201,13 @@ fn is_serving(report: &AttachmentReport, volume: &Volume, at: SegmentAt, segment
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_api::v1;
 
     #[test]
     fn progress_is_compared_across_attachments() {
         let mut trouble = Trouble::new(SegmentId::default(), NodeId(1), ClusterTime::default());
         let mut advances = |(epoch, resync_done_bytes, resync_total_bytes)| {
-            let report = v1::ReplicaReport { resync_done_bytes, resync_total_bytes, ..Default::default() };
-            trouble.advances(Epoch(epoch), &ReplicaReport::from(&report))
+            let report = ReplicaReport { resync_done_bytes, resync_total_bytes, ..Default::default() };
+            trouble.advances(Epoch(epoch), &report)
         };
         assert_eq!([(1, 3, 9), (2, 5, 9)].map(&mut advances), [false, true], "one report in each");
         assert_eq!([(3, 0, 0), (3, 5, 9)].map(&mut advances), [false, false], "it is stuck");

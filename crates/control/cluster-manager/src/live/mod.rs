@@ -35,7 +35,7 @@ pub(crate) use key_orders::{KeyWish, Wrapping};
 pub(crate) use movers::{Looked, MOVERS_MAX, MoverReport, Reach};
 pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
 pub(crate) use nodes::{Liveness, NodeReport};
-pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
+pub(crate) use report::AttachmentReport;
 pub(crate) use seen::AwaitedView;
 
 use arrivals::Arrival;

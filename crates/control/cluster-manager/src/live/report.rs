@@ -1,7 +1,7 @@
 //! What a gateway reports on a volume that it has.
 
 use quoin_api::packed;
-use quoin_api::v1::{self, PackedState};
+use quoin_api::v1::{self, PackedState, ReplicaHealth as Health, ReplicaReport};
 use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt, Volume};
 use quoin_types::{Epoch, Generation, IscsiUsage, ReplicaId, SnapshotId};
 use std::collections::BTreeMap;
@@ -64,29 +64,6 @@ pub(crate) struct AttachmentReport {
     freezes: BTreeMap<u64, i32>,
 }
 
-/// The state of a replica, as its gateway sees it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Health {
-    InSync,
-    CatchingUp,
-    /// It does not answer.
-    Missing,
-    /// It has lost what it promised to keep.
-    Failed,
-    Unknown,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct ReplicaReport {
-    pub(crate) health: Health,
-    /// Whether it surely has every acknowledged write (rule C3).
-    whole: bool,
-    pub(crate) resync_done_bytes: u64,
-    pub(crate) resync_total_bytes: u64,
-    pub(crate) resync_bytes_per_second: u64,
-    pub(crate) detail: String,
-}
-
 /// The configuration that the gateway uses for a segment (rule C1).
 #[derive(Clone, Copy, Debug)]
 struct SegmentReport {
@@ -100,7 +77,8 @@ static MISSING: ReplicaReport = without_details(Health::Missing, false);
 
 const fn without_details(health: Health, whole: bool) -> ReplicaReport {
     ReplicaReport {
-        health,
+        replica: 0,
+        health: health as i32,
         whole,
         resync_done_bytes: 0,
         resync_total_bytes: 0,
@@ -128,16 +106,16 @@ impl AttachmentReport {
 
     /// The replicas that are catching up.
     pub(crate) fn catching_up(&self) -> impl Iterator<Item = &ReplicaReport> {
-        self.others.values().filter(|replica| replica.health == Health::CatchingUp)
+        self.others.values().filter(|replica| replica.health() == Health::CatchingUp)
     }
 
     /// Whether any replica is not in sync.
     pub(super) fn has_any_behind(&self) -> bool {
-        self.usual.has_missing() || self.others.values().any(|replica| replica.health != Health::InSync)
+        self.usual.has_missing() || self.others.values().any(|replica| replica.health() != Health::InSync)
     }
 
     pub(super) fn has_any_failed(&self) -> bool {
-        self.others.values().any(|replica| replica.health == Health::Failed)
+        self.others.values().any(|replica| replica.health() == Health::Failed)
     }
 
     fn segment(&self, at: SegmentAt) -> Option<SegmentReport> {
@@ -186,7 +164,7 @@ impl AttachmentReport {
     }
 
     fn health(&self, replica: &Replica) -> Option<Health> {
-        self.replica(replica.id).map(|report| report.health)
+        self.replica(replica.id).map(ReplicaReport::health)
     }
 
     /// Whether a replica is in sync.
@@ -220,7 +198,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             usual.in_sync().saturating_add(message.replicas.len() as u64),
             generations.fold(0, u64::wrapping_add),
         );
-        let replica = |report: &v1::ReplicaReport| (ReplicaId(report.replica), ReplicaReport::from(report));
+        let replica = |report: &ReplicaReport| (ReplicaId(report.replica), report.clone());
         let segment = |report: &v1::SegmentReport| {
             let generation = Generation(report.generation);
             (report.index, SegmentReport { generation, settled: report.settled })
@@ -266,43 +244,6 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
                 .iter()
                 .map(|id| (SnapshotId(*id), message.snapshot_bytes.get(id).copied()))
                 .collect(),
-        }
-    }
-}
-
-impl From<&v1::ReplicaReport> for ReplicaReport {
-    fn from(message: &v1::ReplicaReport) -> Self {
-        Self {
-            health: message.health().into(),
-            whole: message.whole,
-            resync_done_bytes: message.resync_done_bytes,
-            resync_total_bytes: message.resync_total_bytes,
-            resync_bytes_per_second: message.resync_bytes_per_second,
-            detail: message.detail.clone(),
-        }
-    }
-}
-
-impl From<v1::ReplicaHealth> for Health {
-    fn from(message: v1::ReplicaHealth) -> Self {
-        match message {
-            v1::ReplicaHealth::InSync => Health::InSync,
-            v1::ReplicaHealth::CatchingUp => Health::CatchingUp,
-            v1::ReplicaHealth::Missing => Health::Missing,
-            v1::ReplicaHealth::Failed => Health::Failed,
-            v1::ReplicaHealth::Unknown | v1::ReplicaHealth::Unspecified => Health::Unknown,
-        }
-    }
-}
-
-impl From<Health> for v1::ReplicaHealth {
-    fn from(health: Health) -> Self {
-        match health {
-            Health::InSync => v1::ReplicaHealth::InSync,
-            Health::CatchingUp => v1::ReplicaHealth::CatchingUp,
-            Health::Missing => v1::ReplicaHealth::Missing,
-            Health::Failed => v1::ReplicaHealth::Failed,
-            Health::Unknown => v1::ReplicaHealth::Unknown,
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use super::View;
 use crate::findings::Fault;
-use crate::live::{Health, Presence};
-use quoin_api::v1::{self, ReplicaHealth};
+use crate::live::Presence;
+use quoin_api::v1::{self, ReplicaHealth as Health};
 use quoin_cluster::{Attachment, Cause, Replica, ReplicaState, Volume};
 
 /// Whether a copy has all writes of its volume, and can serve them.
@@ -89,7 +89,7 @@ impl View<'_> {
         let Some(node) = self.state.nodes().get(&copy.node) else { return Standing::Gone(Loss::Absent) };
         let report = attachment.and_then(|_| self.live.attachment_report(volume));
         let reported = report.and_then(|report| report.replica(copy.id));
-        let health = reported.map(|reported| reported.health);
+        let health = reported.map(v1::ReplicaReport::health);
         let is_in_sync = health == Some(Health::InSync);
         let is_silent = attachment.is_some_and(|at| self.is_silent(&at.gateway));
         // A node that is only cut off from the managers still serves gateways, and only they can tell.
@@ -133,8 +133,8 @@ impl View<'_> {
         let node = || self.node_name(copy.node);
         let gateway = volume.attachment.as_ref().map_or("", |attachment| &attachment.gateway.0);
         let standing = self.standing(volume, copy);
-        let missing = |detail| (ReplicaHealth::Missing, detail);
-        let unknown = |detail| (ReplicaHealth::Unknown, detail);
+        let missing = |detail| (Health::Missing, detail);
+        let unknown = |detail| (Health::Unknown, detail);
         let (health, detail) = match standing {
             _ if copy.state == ReplicaState::Dropping => {
                 unknown(format!("no longer needed: waiting for {} to delete it", node()))
@@ -160,7 +160,7 @@ impl View<'_> {
                 shown.resync_done_bytes = reported.resync_done_bytes;
                 shown.resync_total_bytes = reported.resync_total_bytes;
                 shown.resync_bytes_per_second = reported.resync_bytes_per_second;
-                (reported.health.into(), said.unwrap_or_default())
+                (reported.health(), said.unwrap_or_default())
             }
             Standing::Unknown(Doubt::Unreported) => {
                 unknown(format!("gateway {gateway} has not reported on it yet"))

@@ -5,7 +5,7 @@ use crate::v1::volume_health::VolumeHealthEntry;
 use crate::v1::*;
 use crate::{HoldHandle, VolumeHandle};
 use quoin_api::v1::{self as api, ReplicaHealth};
-use quoin_cluster::majority::{Tally, halves};
+use quoin_cluster::majority::Tally;
 use quoin_rpc::Managers;
 use tonic::Result;
 
@@ -76,7 +76,7 @@ fn is_usable(copy: &api::Replica) -> bool {
 fn copies_of_snapshot(volume: &api::Volume, size_bytes: u64) -> Option<VolumeHealthEntry> {
     let segments =
         volume.segments.iter().filter(|segment| u64::from(segment.index) * volume.segment_bytes < size_bytes);
-    let good = segments.flat_map(halves).map(|half| Tally::of(half, is_usable).good).min()?;
+    let good = segments.flat_map(api::Segment::halves).map(|half| Tally::of(half, is_usable).good).min()?;
     let status =
         if good == 0 { VolumeHealthErrorType::Inaccessible } else { VolumeHealthErrorType::Degraded };
     let message =
@@ -85,7 +85,8 @@ fn copies_of_snapshot(volume: &api::Volume, size_bytes: u64) -> Option<VolumeHea
 }
 
 fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
-    let tallies = volume.segments.iter().flat_map(halves).map(|half| Tally::of(half, is_usable));
+    let tallies =
+        volume.segments.iter().flat_map(api::Segment::halves).map(|half| Tally::of(half, is_usable));
     let worst @ Tally { good, .. } = tallies.min_by_key(|tally| (tally.has_majority(), tally.good))?;
     let message =
         format!("{good} of {} copies are usable: see `quoin volume show {}`", volume.replicas, volume.name);

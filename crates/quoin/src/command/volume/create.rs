@@ -14,7 +14,6 @@ use crate::view::{Report, json, words};
 use clap::Args;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
 use quoin_api::{pools, zones};
-use quoin_cluster::majority::halves;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_types::limits::REPLICAS_MAX;
 use quoin_types::{Durability, KeyName};
@@ -193,7 +192,13 @@ pub(crate) fn warn_of_missing_copies(volume: &Volume) {
     let is_degraded = |segment: &&v1::Segment| {
         segment.replicas.iter().any(|copy| copy.reason() == v1::ReplicaReason::Degraded)
     };
-    let fewest = volume.segments.iter().filter(is_degraded).flat_map(halves).map(|voters| voters.len()).min();
+    let fewest = volume
+        .segments
+        .iter()
+        .filter(is_degraded)
+        .flat_map(v1::Segment::halves)
+        .map(|voters| voters.len())
+        .min();
     if let Some(copies) = fewest.filter(|copies| *copies < volume.replicas as usize) {
         eprintln!(
             "warning: volume {} has only {copies} of its {} copies, because storage nodes are away; it is completed when \

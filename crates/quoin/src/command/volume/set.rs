@@ -10,7 +10,6 @@ use crate::view::{Report, json};
 use clap::{ArgGroup, Args};
 use quoin_api::{pools, v1, zones};
 use quoin_cluster::Labels;
-use quoin_cluster::majority::halves;
 use quoin_diagnosis::copies::RISK_OF_ONE_ALONE;
 use quoin_types::Durability;
 
@@ -120,7 +119,7 @@ fn minimum(text: &str) -> Result<u32, &'static str> {
 
 /// A line for the report, or nothing.
 fn effect_of_minimum(volume: &v1::Volume, min: u32) -> String {
-    let is_alone = volume.segments.iter().any(|segment| halves(segment).iter().all(|half| half.len() <= 1));
+    let is_alone = volume.segments.iter().any(|segment| segment.halves().iter().all(|half| half.len() <= 1));
     match (volume.replicas, min) {
         (2, 1) => format!("{RISK_OF_ONE_ALONE}\n"),
         (2.., _) if is_alone => {
