@@ -239,11 +239,13 @@ fn outlive_rot(world: &mut World) -> Result<(), String> {
         world.nodes.iter().all(|process| process.node.is_some())
     })?;
     // Chance seldom leaves a loss that only the operator can end.
-    if world.setup.has_sources && world.setup.rot == Some(Spread::Anywhere) {
-        world.destroy_a_block();
-    }
+    let destroys = world.setup.has_sources && world.setup.rot == Some(Spread::Anywhere);
+    let hit = if destroys { world.destroy_a_block() } else { None };
     await_laps(world)?;
     world.give_up_losses()?;
+    if hit.and_then(|id| world.closed_volume(id)).is_some_and(|volume| volume.standby.is_some()) {
+        quoin_types::mark!("standbys.lost_blocks_are_restored");
+    }
     world.workload.active = true;
     Ok(())
 }

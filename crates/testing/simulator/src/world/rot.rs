@@ -109,21 +109,30 @@ impl World {
         places
     }
 
-    /// Destroys a block of a volume or of its map on all copies. A standby is hit first, because there are few.
-    pub(crate) fn destroy_a_block(&mut self) {
+    /// Destroys a block of a volume or of its map on all copies. A standby is hit first, because there are few. Returns the
+    /// volume if that has cost it data.
+    pub(crate) fn destroy_a_block(&mut self) -> Option<VolumeId> {
         let ids = self.volume_ids();
         let any = self.fault_random.pick(&ids);
         let id = ids.into_iter().find(|id| self.closed_volume(*id).is_some()).unwrap_or(any);
-        let Some((segment, extent)) = self.draw_extent(id, 0) else { return };
-        let places =
-            Vec::from_iter((0..self.nodes.len()).filter_map(|node| self.place_of(id, segment, extent, node)));
-        let block = places.first().and_then(|place| self.any_block(*place, View::Live));
+        let tries = if self.closed_volume(id).is_some() { 16 } else { 1 };
+        let (mut places, mut block) = (Vec::new(), None);
+        for _ in 0..tries {
+            let (segment, extent) = self.draw_extent(id, 0)?;
+            places =
+                (0..self.nodes.len()).filter_map(|node| self.place_of(id, segment, extent, node)).collect();
+            block = places.first().and_then(|place| self.any_block(*place, View::Live));
+            if block.is_some() {
+                break;
+            }
+        }
         match block.filter(|_| self.fault_random.one_in(2)) {
             Some(block) => {
                 places.into_iter().for_each(|place| _ = self.damage_block(place, View::Live, block));
             }
             None => places.into_iter().for_each(|place| self.spoil_map_sector(place)),
         }
+        block.map(|_| id)
     }
 
     /// Damages some blocks of a volume on one node, such as the source of a resync.

@@ -60,11 +60,7 @@ impl World {
     pub(super) fn heals_by_itself(&mut self, volume: &Volume) -> bool {
         let Some(standby) = &volume.standby else { return false };
         let newest = self.newest_backup(series_of(standby));
-        let is_reached = newest.is_some_and(|newest| fallback(volume).is_some_and(|(_, id)| id == newest.id));
-        if is_reached {
-            mark!("standbys.lost_blocks_are_restored");
-        }
-        is_reached
+        newest.is_some_and(|newest| fallback(volume).is_some_and(|(_, id)| id == newest.id))
     }
 
     /// Takes one step towards a move between sites, and schedules the next.

@@ -33,6 +33,7 @@ impl World {
             return self.ask_read(index, offset, several, false);
         }
         if self.setup.has_logs
+            && size_bytes / BLOCK_BYTES > super::log::BLOCKS.start
             && spared.is_none()
             && self.clients[index].bounds.is_none()
             && random.permille(500)

@@ -5,7 +5,7 @@ use crate::checker::{exempt, never_stalled, volumes_share_fairly};
 use crate::queue::Nanos;
 use crate::world::World;
 use crate::world::nbd_client::Command;
-use quoin_types::{EXTENT_BYTES, SnapshotId, mark};
+use quoin_types::{EXTENT_BYTES, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -81,7 +81,7 @@ impl World {
         }
         let is_restoring = self.clients[index].delays.restoring_at.is_some_and(|at| at >= start);
         match never_stalled::answered(&self.setup, waited, allowance) {
-            Ok(()) => mark!("faults.client_waits_for_a_second_cause"),
+            Ok(()) => _ = exempt!("request_waits_for_a_second_cause", true),
             Err(_) if exempt!("request_waits_for_a_backup", may_need_source && is_restoring) => {}
             Err(problem) => self.fail(format!("client {index}: {problem}: {what}")),
         }
