@@ -8,7 +8,7 @@ use crate::PATIENCE;
 use crate::sources::open;
 use quoin_e2e::command::binary;
 use quoin_e2e::load::{Load, Plan};
-use quoin_e2e::{Cluster, Dev, http, keys, until};
+use quoin_e2e::{Cluster, Dev, files, http, keys, until};
 use serde_json::Value;
 use std::fs;
 
@@ -281,6 +281,13 @@ fn a_standby_gets_its_lost_blocks_back_without_a_new_backup() {
     first.quoin(&["backup", "create", "db", "monday"]).ok();
     second.json(&["standby", "create", "--all"]);
     until_reached(&second, "monday");
+    until("the maps of vol1 to be deleted", 2 * PATIENCE, || {
+        let disks = (1..=3).map(|node| second.dir().join(format!("data/storage-node-{node}")));
+        let maps =
+            disks.flat_map(|disk| files::entries(&disk)).filter(|path| path.file_stem().unwrap() == "map");
+        let maps = Vec::from_iter(maps);
+        if maps.len() == 3 { Ok(()) } else { Err(format!("{maps:?}")) }
+    });
     crate::lost_blocks::destroy_map_block(&second, 1);
     second.quoin(&["volume", "verify", "db"]).code(5);
     until("the standby to be whole again", 2 * PATIENCE, || {

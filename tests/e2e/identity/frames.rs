@@ -41,6 +41,10 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
     let (data, zero) = (zeros(4096), Zero { replica, epoch, seq, offset, length });
     let segment = SegmentId { volume, index: 0 };
     let (mode, since) = (ResyncMode::Join, Since::Beginning);
+    let write = |lost| {
+        let (checksums, data) = (block_checksums(&data), data.clone());
+        Message::Write(Write { replica, epoch, seq, offset, checksums, data, prefers_journal: false, lost })
+    };
     vec![
         Message::ReadSnapshot(ReadSnapshot { id, replica, snapshot, offset, length: 4096 }),
         Message::Read(Read { id, replica, epoch, after: Seq(0), offset, length: 4096 }),
@@ -54,16 +58,8 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
             skips: 0,
         }),
         Message::Settle(Settle { replica, epoch, seq }),
-        Message::Write(Write {
-            replica,
-            epoch,
-            seq,
-            offset,
-            checksums: block_checksums(&data),
-            data,
-            prefers_journal: false,
-            lost: 0,
-        }),
+        write(0),
+        write(1),
         Message::WriteZeros(WriteZeros { replica, epoch, seq, offset, length }),
         Message::Zero(zero),
         Message::Erase(zero),

@@ -43,7 +43,7 @@ impl<'a> Tests<'a> {
     }
 
     fn cargo(&self) -> Command {
-        let mut cargo = workspace::cargo(&["test", "--tests"]);
+        let mut cargo = workspace::cargo(&["test", "--profile", workspace::PROFILE, "--tests"]);
         cargo.args(self.packages.iter().flat_map(|package| ["--package", package]));
         cargo.current_dir(self.sources).env("CARGO_TARGET_DIR", self.sources.with_file_name("build"));
         cargo
