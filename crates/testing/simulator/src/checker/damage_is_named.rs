@@ -40,8 +40,8 @@ pub(crate) fn run(world: &mut World) -> Result<(), String> {
     }
     world.setup.backups.read_back_every = Duration::ZERO;
     rest_backups(world)?;
-    for (series, broken) in broken {
-        let listed = listed(world, series);
+    for (series, broken) in &broken {
+        let listed = listed(world, *series);
         let marked = Vec::from_iter(listed.iter().filter(|one| one.is_damaged).map(|one| one.id.number));
         if let Some(missed) = broken.iter().find(|number| !marked.contains(number)) {
             return Err(format!(
@@ -50,6 +50,12 @@ pub(crate) fn run(world: &mut World) -> Result<(), String> {
         }
     }
     back_up_all(world)?;
+    // Nobody has waited for damage that no restore meets. If it was found only now, the backup after this one heals it.
+    let mut readable = broken.iter().filter(|(_, backups)| backups.is_empty());
+    if readable.any(|(series, _)| listed(world, *series).last().is_some_and(|newest| newest.is_damaged)) {
+        rest_backups(world)?;
+        back_up_all(world)?;
+    }
     let living = world.volume_ids();
     for series in all.into_iter().filter(|series| living.contains(&series.volume)) {
         let newest = listed(world, series).pop().expect("it has just been made");
