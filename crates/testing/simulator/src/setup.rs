@@ -372,8 +372,8 @@ impl Setup {
             // Their rounds are seconds apart.
             setup.request_gap *= 2;
             setup.backs_up_groups = setup.has_policy && seed.is_multiple_of(2);
-            // Only lost blocks are different for a standby.
-            setup.rot = setup.rot.map(|_| Spread::Anywhere);
+            // These runs are slow, and few of them would lose a block otherwise.
+            setup.rot = setup.rot.map(|drawn| if seed % 2 == 1 { Spread::Anywhere } else { drawn });
         }
         if setup.rot.is_some() {
             // Some features above do without the scrub, but nothing else finds damage that nobody reads.
