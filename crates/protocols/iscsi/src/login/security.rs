@@ -19,7 +19,7 @@ const USER_BYTES_MAX: usize = 255;
 pub enum Authentication {
     /// Nothing, and CHAP is not available.
     None,
-    /// The initiator chooses between CHAP and nothing.
+    /// CHAP if the initiator offers it, and otherwise nothing.
     Optional,
     /// That it knows a user's secret.
     Chap,
@@ -153,8 +153,13 @@ fn choose_method(required: Authentication, offer: &str, out: &mut BytesMut) -> R
         Authentication::None => {
             (&["None"], "the initiator insists on authentication, but none is set up for it")
         }
-        Authentication::Optional => (&["None", "CHAP"], "no method of authentication is supported"),
-        Authentication::Chap => (&["CHAP"], "CHAP is required, but the initiator does not offer it"),
+        // An initiator with a secret may put `None` first, as FreeBSD's does. It would get less than its user may have.
+        Authentication::Optional if keys::first_of(offer, &["CHAP"]).is_none() => {
+            (&["None"], "no method of authentication is supported")
+        }
+        Authentication::Optional | Authentication::Chap => {
+            (&["CHAP"], "CHAP is required, but the initiator does not offer it")
+        }
     };
     let method = keys::first_of(offer, allowed).ok_or(Fault::unproven(otherwise))?;
     text::put(out, AUTH_METHOD, method);
