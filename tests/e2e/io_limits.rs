@@ -16,6 +16,9 @@ fn nbd_and_iscsi_share_one_limit_which_can_be_removed_while_they_wait() {
         |iops| dev.quoin(&["volume", "create", "db", "--size", "64MiB", "--iops", iops, "--burst", "100ms"]);
     assert!(create("99").code(2).stderr.contains("the lowest is 100"));
     create("100").ok();
+    let limit = |bandwidth| dev.quoin(&["volume", "limit", "db", "--bandwidth", bandwidth]);
+    assert!(limit("1023KiB/s").code(2).stderr.contains("the lowest is 1MiB/s"));
+    limit("1MiB/s").ok();
     let (disk, mut nbd) = (dev.disk("db"), dev.try_nbd("db").unwrap());
 
     let (begun, count) = (now(), 150);
@@ -27,7 +30,7 @@ fn nbd_and_iscsi_share_one_limit_which_can_be_removed_while_they_wait() {
     let allowed = 1.0 + IOPS * (0.1 + begun.elapsed().as_secs_f64());
     assert!((2 * count) as f64 <= allowed, "{} requests were answered, and {allowed} allowed", 2 * count);
 
-    dev.quoin(&["volume", "limit", "db", "--bandwidth", "10MiB/s"]).ok();
+    limit("10MiB/s").ok();
     for _ in 0..1000 {
         nbd.send(Command::Read(4096), 0, &[]).unwrap();
     }

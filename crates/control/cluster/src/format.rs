@@ -113,6 +113,8 @@ features! {
     RequestedRuns = V9;
     /// A volume in the bin can be cloned and backed up, and a deleted claim learns of the later ones with its name.
     ClaimsInBin = V9;
+    /// A volume can be limited to less than 10 MiB/s.
+    LowBandwidth = V9;
 }
 
 impl State {

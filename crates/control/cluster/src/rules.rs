@@ -3,6 +3,7 @@
 use crate::labels::Labels;
 use crate::refusal::Refusal;
 use crate::volume::segment_count;
+use crate::{Feature, State};
 use quoin_api::zones;
 use quoin_types::limits::{
     REPLICAS_MAX, SEGMENT_BYTES_MAX, SEGMENTS_MAX, VOLUME_BYTES_MAX, VOLUME_NAME_BYTES_MAX,
@@ -48,9 +49,11 @@ pub const DELETED_LABEL: &str = "csi.quoin.io/deleted";
 pub const IMPORT_HOLD: &str = "kubernetes-import";
 /// The longest key or value of a label, in bytes: the longest key in Kubernetes.
 const LABEL_BYTES_MAX: usize = 317;
-/// The lowest limits. Below them, a full queue of requests would run into its client's timeout.
+/// The lowest limits. Below them, even a short queue of requests would run into its client's timeout.
 const IOPS_MIN: u32 = 100;
-const BYTES_PER_SECOND_MIN: u64 = 10 << 20;
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// The same before [`Feature::LowBandwidth`].
+const FORMER_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
 /// The shortest burst lasts for several ticks of a busy gateway, so that no allowance is lost between them.
 const BURST_MS: std::ops::RangeInclusive<u32> = 10..=60_000;
 
@@ -116,6 +119,17 @@ pub fn check_on(on: &Labels) -> Result<(), Refusal> {
     check_labels(&labels)
 }
 
+/// Checks that all managers accept limits that [`check_limits`] does.
+pub(crate) fn check_limits_are_known(state: &State, limits: IoLimits) -> Result<(), Refusal> {
+    let bytes_per_second = limits.bytes_per_second;
+    if state.supports(Feature::LowBandwidth) || !(1..FORMER_BYTES_PER_SECOND_MIN).contains(&bytes_per_second)
+    {
+        return Ok(());
+    }
+    let message = format!("a limit of {bytes_per_second} bytes per second is too low");
+    Err(Refusal::Invalid(message, "the lowest is 10MiB/s until all cluster managers are upgraded"))
+}
+
 /// Checks the limits of a volume.
 pub fn check_limits(limits: IoLimits) -> Result<(), Refusal> {
     let IoLimits { iops, bytes_per_second, burst_ms } = limits;
@@ -127,7 +141,7 @@ pub fn check_limits(limits: IoLimits) -> Result<(), Refusal> {
     } else if (1..BYTES_PER_SECOND_MIN).contains(&bytes_per_second) {
         (
             format!("a limit of {bytes_per_second} bytes per second is too low"),
-            "the lowest is 10MiB/s, because clients would time out; 0 means no limit",
+            "the lowest is 1MiB/s, because clients would time out; 0 means no limit",
         )
     } else if limits.any() && !BURST_MS.contains(&burst_ms) {
         ("the burst is too short or too long".to_owned(), "a burst lasts from 10ms to 60s")

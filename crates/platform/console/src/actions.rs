@@ -83,7 +83,7 @@ const ACTIONS: [Action; 17] = [
         "Limit a volume",
         &[
             field("iops", "Requests per second", "At least 100, or 0 for no limit.", "0"),
-            field("bandwidth", "Bytes per second", "At least 10MiB, or 0 for no limit.", "0"),
+            field("bandwidth", "Bytes per second", "At least 1MiB, or 0 for no limit.", "0"),
         ],
         "This replaces the limits of {volume}. Requests above them wait, and none fails.",
         "volume limit {volume} --iops {iops} --bandwidth {bandwidth}",

@@ -50,6 +50,7 @@ impl LimitVolume {
         let volume = state.living(self.volume)?;
         let (name, before) = (volume.name.clone(), volume.settings.limits);
         let limits = changed_limits(before, self.change)?;
+        rules::check_limits_are_known(state, limits)?;
         if limits != before {
             state.change_volume(self.volume, |volume| volume.settings.limits = limits);
             let text = match limits.any() {

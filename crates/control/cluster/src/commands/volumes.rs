@@ -49,6 +49,7 @@ impl CreateVolume {
         rules::check_volume_name(name)?;
         rules::check_size(size_bytes, segment_bytes)?;
         settings.check()?;
+        rules::check_limits_are_known(state, settings.limits)?;
         if state.volume_named(name).is_some() {
             return Err(Refusal::VolumeExists(name.clone()));
         }

@@ -16,7 +16,7 @@ pub(crate) struct LimitFlags {
     /// The most requests per second, at least 100; 0 for no limit
     #[arg(long, value_name = "N")]
     pub(crate) iops: Option<u32>,
-    /// The most bytes per second, read and written together, at least 10MiB; 0 for no limit
+    /// The most bytes per second, read and written together, at least 1MiB; 0 for no limit
     #[arg(long, value_name = "RATE")]
     bandwidth: Option<Rate>,
     /// For how long an unused allowance is saved up, from 10ms to 60s; at first 1s
