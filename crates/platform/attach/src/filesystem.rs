@@ -17,6 +17,12 @@ use std::str::FromStr;
 const LOOKED_AT_BYTES: u64 = 4 << 20;
 /// Below this, `mkfs.ext4` chooses blocks of 1 KiB, which leave more room and mount everywhere.
 const SMALL_BYTES: u64 = 512 << 20;
+/// The defaults of e2fsprogs 1.46, and nothing else. Its `e2fsck` refuses what later versions have added.
+const EXT4_FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,\
+                             large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
+/// xfsprogs keeps this file up to date, so that it turns off every feature that Linux 5.14 lacks. Versions without the
+/// file have none of those by default, and would refuse the options that name them.
+const XFS_OPTIONS: &str = "/usr/share/xfsprogs/mkfs/lts_5.15.conf";
 
 /// A filesystem that can be created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +35,7 @@ pub enum Kind {
 
 impl Kind {
     /// The command that creates it on a device without data, so that nothing need be discarded. Its blocks must not
-    /// follow this machine's pages, or machines with smaller ones could not mount it.
+    /// follow this machine's pages, nor its features this machine's tools, or other machines could not use it.
     pub(crate) fn format(self, device: &Path, force: bool) -> Command {
         let bytes = File::open(device).and_then(|mut file| io::Seek::seek(&mut file, io::SeekFrom::End(0)));
         let (program, forced, arguments): (_, _, &[&str]) = match self {
@@ -41,6 +47,13 @@ impl Kind {
             Kind::Xfs => ("mkfs.xfs", "-f", &["-q", "-K", "-b", "size=4096", "-s", "size=4096"]),
         };
         let mut command = system(program);
+        match self {
+            Kind::Ext4 => command.args(["-O", EXT4_FEATURES]),
+            Kind::Xfs if Path::new(XFS_OPTIONS).exists() => {
+                command.arg("-c").arg(format!("options={XFS_OPTIONS}"))
+            }
+            Kind::Xfs => &mut command,
+        };
         command.args(arguments).args(force.then_some(forced)).arg(device);
         command
     }
@@ -228,6 +241,29 @@ mod tests {
         assert_eq!(named("TYPE=crypto_LUKS\nUSAGE=crypto\n"), Content::Other("crypto_LUKS".into()));
         assert_eq!(named("PTTYPE=gpt\n"), Content::Other("a partition table (gpt)".into()));
         assert_eq!(named("AMBIVALENT=1\n"), Content::Unknown);
+    }
+
+    #[test]
+    fn a_new_filesystem_has_no_feature_that_older_machines_lack() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, config) = (dir.path().join("disk"), dir.path().join("mke2fs.conf"));
+        std::fs::write(
+            &config,
+            "[fs_types]\next4 = {\nfeatures = extent,orphan_file,has_journal,metadata_csum_seed\n}\n",
+        )
+        .unwrap();
+        File::create(&disk).unwrap().set_len(1 << 30).unwrap();
+        assert!(Kind::Ext4.format(&disk, false).env("MKE2FS_CONFIG", &config).status().unwrap().success());
+        let described =
+            String::from_utf8(system("dumpe2fs").arg("-h").arg(&disk).output().unwrap().stdout).unwrap();
+        let features = described.lines().find_map(|line| line.strip_prefix("Filesystem features:")).unwrap();
+        assert_eq!(format!("none,{}", Vec::from_iter(features.split_whitespace()).join(",")), EXT4_FEATURES);
+
+        // The header of XFS lists the features that a kernel must know. Linux 5.14 knows the first five.
+        assert!(Kind::Xfs.format(&disk, true).status().unwrap().success());
+        let mut needed = [0; 4];
+        File::open(&disk).unwrap().read_exact_at(&mut needed, 216).unwrap();
+        assert!((1..1 << 5).contains(&u32::from_be_bytes(needed)), "{needed:?}");
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::netlink::Control;
 use crate::netlink::message::Connect;
 use crate::origin::Origin;
 use crate::readahead;
+use crate::selinux;
 use crate::session::Options;
 use bytes::{Buf, Bytes};
 use quoin_nbd::client::{OpenedExport, REPLY_BEGINNING};
@@ -150,7 +151,7 @@ pub(crate) async fn until_gone(device: Device, is_gone: impl Fn() -> bool) -> Re
 /// Creates a connection, and returns the kernel's end and ours. The first bytes of a reply are already on their way
 /// ([`Outgoing`]).
 pub(crate) fn pair() -> io::Result<(UnixStream, Duplex)> {
-    let (kernel, mut ours) = UnixStream::pair()?;
+    let (kernel, mut ours) = selinux::as_kernel(UnixStream::pair)?;
     ours.write_all(&REPLY_BEGINNING)?;
     ours.set_nonblocking(true)?;
     Ok((kernel, Duplex::new(ours.into())?))
