@@ -136,3 +136,18 @@ fn no_mount_is_hidden_from_the_processes_that_freeze_filesystems() {
         }
     }
 }
+
+#[test]
+fn the_generator_uses_what_systemd_makes_of_an_fstab_with_a_bad_line() {
+    let dir = tempfile::tempdir().unwrap();
+    let other = "tmpfs /scratch tmpfs defaults 0 0\n";
+    let ours = "/dev/quoin/db /mnt/db ext4 _netdev,x-systemd.requires=quoin-attach@db.service 0 0\n";
+    fs::write(dir.path().join("fstab"), [other, other, ours].concat()).unwrap();
+    let generator = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fstab/quoin-fstab-generator");
+    let script = "cp \"$0\" ours; ln -s /lib/systemd/system-generators/systemd-fstab-generator .; mkdir units
+        mount --bind fstab /etc/fstab; sh ./ours \"$PWD/units\" \"$PWD/units\" \"$PWD/units\"";
+    let mut command = program("unshare", &["--map-root-user", "--mount", "sh", "-ec", script]);
+    run(command.arg(generator).current_dir(dir.path()), PATIENCE).ok();
+    let unit = fs::read_to_string(dir.path().join("units/mnt-db.mount")).unwrap();
+    assert!(unit.contains("Requires=quoin-wait-for-disk@db.service"), "{unit}");
+}
