@@ -34,7 +34,7 @@ fn one_command_sets_up_backups_to_a_directory_and_can_be_repeated() {
     assert_fails(machine, &line, "is not a directory");
     machine.sh("mkdir -p /mnt/nas/quoin /home/backups '/mnt/100% \"mine\"'").ok();
     assert_fails(machine, "quoin backup setup /mnt/nas", "has other files");
-    assert_fails(machine, "quoin backup setup /home/backups", "cannot see");
+    assert_fails(machine, "quoin backup setup /home/backups", "cannot use");
     machine.sh(&format!("before=$(ls -lR /etc/quoin /mnt); {line} --dry-run; test \"$before\" = \"$(ls -lR /etc/quoin /mnt)\"")).ok();
 
     // Nobody can have copied a key that does not exist yet.

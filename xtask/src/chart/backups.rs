@@ -34,52 +34,76 @@ const MISTAKES: [(&str, &str); 9] = [
 pub(super) fn check_directories(scratch: &Path) -> Result<(), String> {
     check_refusals("values-returning.yaml", &MISTAKES)?;
     let rendered = render("values-returning.yaml", "backup.movers=1")?;
-    let movers = rendered.split("---").find(|one| one.contains("serviceAccountName: quoin-mover"));
-    let lets_go = movers.is_some_and(|movers| movers.contains("maxSurge: 0"));
+    let movers: Vec<_> =
+        rendered.split("---").filter(|one| one.contains("serviceAccountName: quoin-mover")).collect();
+    let are_apart =
+        movers.len() == 2 && movers.iter().all(|one| one.matches("mountPath: \"/repositories/").count() == 1);
+    ensure(are_apart, "a directory that cannot be mounted would stop the movers of another")?;
+    let lets_go = movers.iter().any(|one| one.contains("claimName") && one.contains("maxSurge: 0"));
     ensure(lets_go, "a new mover waits for a claim that the old one keeps")?;
     check_helpers("_backup.tpl", "claims.tpl", scratch)
 }
 
-fn of_movers<'a>(objects: &'a [Value], kind: &str) -> Option<&'a Value> {
-    objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == "quoin-mover")
+/// The names of the groups of movers.
+fn groups(objects: &[Value]) -> impl Iterator<Item = &str> {
+    let movers = objects.iter().filter(|object| is_mover(object));
+    movers.map(|object| text(&object["metadata"]["name"]))
 }
 
-fn config(objects: &[Value]) -> &str {
-    of_movers(objects, "ConfigMap").map_or("", |map| text(&map["data"]["mover.toml"]))
+fn is_mover(object: &Value) -> bool {
+    object["spec"]["template"]["spec"]["serviceAccountName"] == "quoin-mover"
+}
+
+fn of_movers<'a>(objects: &'a [Value], group: &str, kind: &str) -> Option<&'a Value> {
+    objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == group)
+}
+
+fn config_of<'a>(objects: &'a [Value], group: &str) -> &'a str {
+    of_movers(objects, group, "ConfigMap").map_or("", |map| text(&map["data"]["mover.toml"]))
+}
+
+/// The files of all groups as one.
+fn config(objects: &[Value]) -> String {
+    groups(objects).map(|group| config_of(objects, group)).collect()
 }
 
 /// Writes the movers' file into `dir`. It is empty if there are none.
 pub(super) fn write_config(objects: &[Value], dir: &Path) -> Result<PathBuf, String> {
     let file = dir.join("mover.toml");
-    workspace::write(&file, config(objects)).map(|()| file)
+    workspace::write(&file, &config(objects)).map(|()| file)
 }
 
 /// The chart makes no Secret, and only movers mount those of repositories, at the paths that their file names.
 pub(super) fn check_secrets(objects: &[Value]) -> Result<(), String> {
     ensure(objects.iter().all(|object| object["kind"] != "Secret"), "the chart makes a Secret")?;
-    let Some(movers) = of_movers(objects, "Deployment") else { return Ok(()) };
+    groups(objects).try_for_each(|group| check_group(objects, group))
+}
+
+fn check_group(objects: &[Value], group: &str) -> Result<(), String> {
+    let movers = of_movers(objects, group, "Deployment").ok_or("movers are no Deployment")?;
     for secret in secrets(movers) {
-        let users = objects.iter().filter(|object| secrets(object).any(|other| other == secret));
-        ensure(users.count() == 1, &format!("not only movers mount the Secret {secret}"))?;
+        let mut users = objects.iter().filter(|object| secrets(object).any(|other| other == secret));
+        ensure(users.all(is_mover), &format!("not only movers mount the Secret {secret}"))?;
     }
     let mounts: Vec<_> = containers(movers).flat_map(|container| items(&container["volumeMounts"])).collect();
-    for (_, file) in config(objects).lines().filter_map(|line| line.split_once("_file = ")) {
+    for (_, file) in config_of(objects, group).lines().filter_map(|line| line.split_once("_file = ")) {
         let dir = Path::new(file.trim_matches('"')).parent();
         let is_mounted = mounts.iter().any(|mount| dir == Some(Path::new(text(&mount["mountPath"]))));
         ensure(is_mounted, &format!("nothing is mounted for {file}"))?;
     }
-    for (_, dir) in config(objects).lines().filter_map(|line| line.split_once("url = \"file://")) {
+    for (_, dir) in config_of(objects, group).lines().filter_map(|line| line.split_once("url = \"file://")) {
         let is_its =
             |mount: &&Value| mount["mountPath"] == dir.trim_matches('"') && mount["readOnly"] != true;
         ensure(mounts.iter().any(is_its), &format!("nothing is mounted for writing at {dir}"))?;
     }
-    ensure(of_movers(objects, "PodDisruptionBudget").is_some(), "a drain can stop all movers at once")
+    ensure(of_movers(objects, group, "PodDisruptionBudget").is_some(), "a drain can stop all movers at once")
 }
 
 /// If the chart has classes for snapshots, each repository has one, under a name that Kubernetes accepts.
 pub(super) fn check_classes(objects: &[Value]) -> Result<(), String> {
     let classes: Vec<_> = objects.iter().filter(|object| object["kind"] == "VolumeSnapshotClass").collect();
-    let tables = config(objects).lines().filter_map(|line| line.strip_prefix("[repositories."));
+    let config = config(objects);
+    let tables = config.lines().filter_map(|line| line.strip_prefix("[repositories."));
     for repository in tables.map(|rest| rest.trim_matches(['"', ']'])).filter(|_| !classes.is_empty()) {
         let class = classes.iter().find(|class| class["parameters"]["repository"] == repository);
         let name = class.map_or("", |class| text(&class["metadata"]["name"]));

@@ -47,6 +47,9 @@ impl Machine {
         could_write_in(dir).map_err(|error| {
             let dir = dir.display();
             let hint = match &self.provided {
+                Some(_) if key.starts_with("repositories.") => {
+                    "create it, and run `quoin backup setup`, which lets the unit write there".to_owned()
+                }
                 Some(Provided { unit, .. }) => format!(
                     "create it for the unit's user, and add ReadWritePaths={dir} with `systemctl edit {unit}`"
                 ),

@@ -9,9 +9,38 @@
 {{- toJson $all -}}
 {{- end -}}
 
-{{/* The movers' file, which names the files with secrets and contains none. A string in JSON is also one in TOML. */}}
+{{/*
+The groups of movers by their components, each with its `repositories` and `port`, as JSON. No pod starts while one of
+its volumes cannot be mounted, so each directory has movers of its own. The first group has the buckets, if there are any.
+*/}}
+{{- define "quoin.movers" -}}
+{{- $repositories := include "quoin.repositories" . | fromJson -}}
+{{- $buckets := dict -}}
+{{- range $name, $repository := $repositories -}}
+  {{- if .url -}}
+    {{- $_ := set $buckets $name $repository -}}
+  {{- end -}}
+{{- end -}}
+{{- $groups := ternary (dict) (dict "mover" (dict "repositories" $buckets "port" 7470)) (empty $buckets) -}}
+{{- range $name, $repository := $repositories -}}
+  {{- if not .url -}}
+    {{- $short := include "quoin.backupClass" $name | trimPrefix "quoin-backup-" -}}
+    {{- if gt (len $short) 24 -}}
+      {{- $short = print (trunc 17 $short) "-" (sha256sum $name | trunc 6) -}}
+    {{- end -}}
+    {{- $port := ternary (add 7480 (mul 2 (len $groups))) 7470 (and $.Values.hostNetwork (not (empty $groups))) -}}
+    {{- $_ := set $groups (ternary "mover" (print "mover-" $short) (empty $groups)) (dict "repositories" (dict $name $repository) "port" $port) -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $groups -}}
+{{- end -}}
+
+{{/*
+The file for movers with these repositories. It names the files with secrets, and contains none. A string in JSON is also
+one in TOML.
+*/}}
 {{- define "quoin.moverConfig" -}}
-{{- range $name, $repository := include "quoin.repositories" . | fromJson }}
+{{- range $name, $repository := . }}
 {{- $dir := print "/secrets/" .secret }}
 [repositories.{{ toJson $name }}]
 {{- range $key, $value := pick . "url" "region" "endpoint" }}

@@ -38,6 +38,9 @@ Kubelet changes the group of everything in a local volume, so that is `dir`, a d
 {{/* Refuses the mistakes in pools that the schema cannot see. */}}
 {{- define "quoin.checkPools" -}}
 {{- $ports := dict "7400" "manager" "7401" "manager" "7410" "storage" "7411" "storage" "7421" "node" "7441" "node" "7470" "mover" "7471" "mover" -}}
+{{- range $component, $group := include "quoin.movers" . | fromJson -}}
+  {{- $ports = merge $ports (dict (toString (int .port)) $component (toString (add1 .port)) $component) -}}
+{{- end -}}
 {{- range $component, $pool := include "quoin.pools" . | fromJson -}}
   {{- $key := print "pools." $pool.pool -}}
   {{- if eq $pool.pool "default" -}}

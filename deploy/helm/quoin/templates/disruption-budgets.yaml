@@ -1,7 +1,7 @@
 {{- /* A storage node that is not ready may be catching up, and be needed for a majority. */}}
 {{- $policies := dict "manager" "AlwaysAllow" "controller" "AlwaysAllow" "storage" "IfHealthyBudget" }}
-{{- if include "quoin.repositories" . | fromJson }}
-  {{- $_ := set $policies "mover" "AlwaysAllow" }}
+{{- range $component, $_ := include "quoin.movers" . | fromJson }}
+  {{- $_ := set $policies $component "AlwaysAllow" }}
 {{- end }}
 {{- range $component, $_ := include "quoin.pools" . | fromJson }}
   {{- $_ := set $policies $component $policies.storage }}

@@ -1,35 +1,42 @@
 {{- include "quoin.checkRepositories" . -}}
-{{- $secrets := list -}}
-{{- $directories := list -}}
-{{- $hasClaim := false -}}
-{{- range $name, $repository := include "quoin.repositories" . | fromJson -}}
-  {{- $secrets = append $secrets .secret | uniq -}}
-  {{- if not .url -}}
-    {{- $source := ternary (pick . "nfs") (dict "persistentVolumeClaim" (dict "claimName" .claim)) (empty .claim) -}}
-    {{- range $directories -}}
-      {{- if deepEqual .source $source -}}
-        {{- fail (printf "backup.repositories.%s and %s have the same directory: give each its own" .name $name) -}}
-      {{- end -}}
-    {{- end -}}
-    {{- $directories = append $directories (dict "name" $name "source" $source) -}}
-    {{- $hasClaim = or $hasClaim .claim -}}
-  {{- end -}}
-{{- end -}}
-{{- if $secrets -}}
+{{- $groups := include "quoin.movers" . | fromJson -}}
 {{- $any := include "quoin.anyAddress" . -}}
 {{- $secure := include "quoin.secure" . -}}
 {{- $backup := .Values.backup -}}
-{{- $config := include "quoin.moverConfig" . | trim -}}
+{{- $taken := list -}}
+{{- if $groups -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "quoin.metadata" (list . "mover") | nindent 2 }}
   annotations: {{ $backup.serviceAccountAnnotations | default dict | toJson }}
+{{- end }}
+{{- range $component, $group := $groups }}
+{{- $secrets := list }}
+{{- $directories := list }}
+{{- $hasClaim := false }}
+{{- range $name, $repository := $group.repositories }}
+  {{- $secrets = append $secrets .secret | uniq }}
+  {{- if not .url }}
+    {{- $source := ternary (pick . "nfs") (dict "persistentVolumeClaim" (dict "claimName" .claim)) (empty .claim) }}
+    {{- range $taken }}
+      {{- if deepEqual .source $source }}
+        {{- fail (printf "backup.repositories.%s and %s have the same directory: give each its own" .name $name) }}
+      {{- end }}
+    {{- end }}
+    {{- $directories = list (dict "name" $name "source" (deepCopy $source)) }}
+    {{- $taken = append $taken (dict "name" $name "source" $source) }}
+    {{- $hasClaim = .claim }}
+  {{- end }}
+{{- end }}
+{{- $config := include "quoin.moverConfig" $group.repositories | trim }}
+{{- $port := int $group.port }}
+{{- with $ }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "quoin.metadata" (list . "mover") | nindent 2 }}
+  {{- include "quoin.metadata" (list . $component) | nindent 2 }}
 data:
   mover.toml: |
     {{- $config | nindent 4 }}
@@ -37,12 +44,12 @@ data:
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  {{- include "quoin.metadata" (list . "mover") | nindent 2 }}
+  {{- include "quoin.metadata" (list . $component) | nindent 2 }}
 spec:
   replicas: {{ dig "movers" 2 $backup }}
   strategy:
     {{- if .Values.hostNetwork }}
-    # A machine has ports for only one mover.
+    # A machine has ports for only one of these movers.
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
     {{- else if $hasClaim }}
     # A new mover may get a claim only when the old one has let go of it.
@@ -51,10 +58,10 @@ spec:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
     {{- end }}
   selector:
-    matchLabels: {{ include "quoin.selector" "mover" }}
+    matchLabels: {{ include "quoin.selector" $component }}
   template:
     metadata:
-      labels: {{ include "quoin.selector" "mover" }}
+      labels: {{ include "quoin.selector" $component }}
       annotations:
         # A mover reads its Secrets again by itself, but not its file, and a role is only given to new pods.
         checksum/config: {{ list $config $backup.serviceAccountAnnotations | toJson | sha256sum | quote }}
@@ -74,7 +81,7 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           matchLabelKeys: [pod-template-hash]
           labelSelector:
-            matchLabels: {{ include "quoin.selector" "mover" }}
+            matchLabels: {{ include "quoin.selector" $component }}
       containers:
         - name: mover
           {{- include "quoin.container" (list . $backup) | nindent 10 }}
@@ -90,13 +97,13 @@ spec:
             - --config=/config/mover.toml
             - --name=$(POD_NAME)
             - --managers={{ include "quoin.managers" . }}
-            - --listen={{ $any }}:7470
-            - --advertise={{ ternary "[$(POD_IP)]" "$(POD_IP)" .Values.ipv6 }}:7470
-            - --admin-listen={{ $any }}:7471
+            - --listen={{ $any }}:{{ $port }}
+            - --advertise={{ ternary "[$(POD_IP)]" "$(POD_IP)" .Values.ipv6 }}:{{ $port }}
+            - --admin-listen={{ $any }}:{{ add1 $port }}
             {{- include "quoin.settings" $backup.settings | indent 12 }}
           ports:
-            - {name: mover, containerPort: 7470}
-            - {name: admin, containerPort: 7471}
+            - {name: mover, containerPort: {{ $port }}}
+            - {name: admin, containerPort: {{ add1 $port }}}
           # A mover is ready while the managers answer it, even if it cannot open a repository.
           {{- include "quoin.probes" "admin" | nindent 10 }}
           {{- include "quoin.flusher" (list . "mover") | nindent 10 }}
@@ -113,7 +120,7 @@ spec:
             - {name: directory-{{ $index }}, mountPath: {{ print "/repositories/" .name | toJson }}}
             {{- end }}
       volumes:
-        - {name: config, configMap: {name: quoin-mover}}
+        - {name: config, configMap: {name: quoin-{{ $component }}}}
         {{- if $secure }}
         - {name: identity, emptyDir: {medium: Memory}}
         {{- include "quoin.joinVolume" . | nindent 8 }}
@@ -125,4 +132,5 @@ spec:
         {{- range $index, $directory := $directories }}
         - {{ set .source "name" (print "directory-" $index) | toJson }}
         {{- end }}
+{{- end }}
 {{- end }}

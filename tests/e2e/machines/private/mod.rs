@@ -53,7 +53,7 @@ fn set_up_everything(machine: &Machine) {
     append("mover.toml", "[repositories.local]\nurl = 'file:///srv/backups'\nkey_file = 'local.key'\n");
     machine.write(
         "/etc/systemd/system/quoin-mover.service.d/local.conf",
-        "[Service]\nReadWritePaths=-/srv/backups\n",
+        "[Service]\nProtectSystem=full\nReadOnlyPaths=/var/lib/quoin\n",
     );
     sh("mkdir /srv/backups; quoin backup init --config mover.toml; chown -R quoin /srv/backups
         systemctl daemon-reload; quoin join --mover");

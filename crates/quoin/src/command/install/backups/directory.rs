@@ -8,8 +8,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 const DROP_INS: &str = "/etc/systemd/system/quoin-mover.service.d";
-/// `ProtectHome` and `PrivateTmp` hide these directories from the unit.
-const HIDDEN: [&str; 5] = ["home", "root", "run/user", "tmp", "var/tmp"];
+/// It does not name the directory. systemd would look at that, and start no mover while its file server is away.
+const DROP_IN: &str =
+    "# From `quoin backup setup`.\n[Service]\nProtectSystem=full\nReadOnlyPaths=/var/lib/quoin\n";
+/// The unit cannot write in these directories: `ProtectHome` and `PrivateTmp` hide some, and the drop-in protects the rest.
+const HIDDEN: [&str; 10] =
+    ["home", "root", "run/user", "tmp", "var/tmp", "boot", "efi", "etc", "usr", "var/lib/quoin"];
 /// One of these is the first thing that a repository gets.
 const SIGNS: [&str; 3] = ["format", "keys", "probes"];
 
@@ -23,7 +27,7 @@ pub(super) fn prepare(host: &Host, name: &str, path: &Path, is_in_use: bool) -> 
     let mut hidden = HIDDEN.into_iter().map(|name| format!("/{name}"));
     if let Some(hidden) = hidden.find(|hidden| real.starts_with(hidden) || path.starts_with(hidden)) {
         return Err(Failure::bad_usage(format!(
-            "the mover's unit cannot see {shown}, because it is below {hidden}"
+            "the mover's unit cannot use {shown}, because it is below {hidden}"
         ))
         .hint("mount the filesystem elsewhere, for example below /mnt or /srv"));
     }
@@ -48,11 +52,10 @@ pub(super) fn prepare(host: &Host, name: &str, path: &Path, is_in_use: bool) -> 
             format!("{shown} is on this machine's system disk, so the backups are lost with the machine");
         host.warn(&[warning], "if a file server or another disk should be mounted there, it is not");
     }
-    let file = Path::new(DROP_INS).join(format!("repository-{name}.conf"));
-    let text = drop_in(&real.to_string_lossy());
-    if files::read(&file)?.as_ref() != Some(&text) && host.step(format!("write {}", file.display())) {
+    let file = Path::new(DROP_INS).join("directories.conf");
+    if files::read(&file)?.as_deref() != Some(DROP_IN) && host.step(format!("write {}", file.display())) {
         fs::create_dir_all(DROP_INS).map_err(cannot("create", Path::new(DROP_INS)))?;
-        files::replace(&file, &text)?;
+        files::replace(&file, DROP_IN)?;
     }
     host.run("systemctl", &["daemon-reload"])
 }
@@ -73,10 +76,4 @@ pub(super) fn hint() -> Result<String, Failure> {
         "the user quoin must own the directory: on its file server, run `chown -R {user}:{group}` on it; all machines that \
          share it need these ids"
     ))
-}
-
-/// With the dash, the mover also starts while the directory is away, and serves its other repositories.
-fn drop_in(path: &str) -> String {
-    let quoted = path.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%");
-    format!("# From `quoin backup setup`.\n[Service]\nReadWritePaths=\"-{quoted}\"\n")
 }
