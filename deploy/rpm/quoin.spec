@@ -33,6 +33,7 @@ cp -a %{_sourcedir}/. %{buildroot}
 /usr/sbin/*
 /usr/lib/firewalld/services/*
 /usr/lib/ocf/resource.d/quoin
+/usr/lib/quoin
 /usr/lib/systemd/system/*
 /usr/lib/systemd/system-generators/*
 /usr/lib/udev/rules.d/*

@@ -10,6 +10,7 @@ const SCRIPTS: &[&str] = &[
     "deploy/faults/quoin-faults-ssh",
     "deploy/fstab/mount.quoin",
     "deploy/fstab/quoin-fstab-generator",
+    "deploy/fstab/start-nodes-on",
     "deploy/helm/kubectl-quoin",
     "deploy/helm/kubectl-quoin-drill",
     "deploy/nfs/serve-share",

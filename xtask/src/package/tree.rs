@@ -53,7 +53,11 @@ pub(super) fn write(prefix: &Path, contents: &Contents, zsh: &str) -> Result<(),
     copy(&sources.join("deploy/systemd"), &prefix.join("lib/systemd/system"), 0o644)?;
     copy(&sources.join("deploy/udev"), &prefix.join("lib/udev/rules.d"), 0o644)?;
     copy(&sources.join("deploy/firewalld"), &prefix.join("lib/firewalld/services"), 0o644)?;
-    for (name, dir) in [("mount.quoin", "sbin"), ("quoin-fstab-generator", "lib/systemd/system-generators")] {
+    for (name, dir) in [
+        ("mount.quoin", "sbin"),
+        ("quoin-fstab-generator", "lib/systemd/system-generators"),
+        ("start-nodes-on", "lib/quoin"),
+    ] {
         copy(&sources.join("deploy/fstab").join(name), &prefix.join(dir).join(name), 0o755)?;
     }
     let documents = share.join("doc/quoin");
