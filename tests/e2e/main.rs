@@ -53,6 +53,7 @@ mod names;
 mod nbd_access;
 mod network;
 mod outages;
+mod overload;
 mod pacemaker;
 mod packages;
 mod partitions;

@@ -95,6 +95,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("refills", 10),
     ("slow", 10),
     ("neighbours", 6),
+    ("slow-links", 18),
     ("commits", 18),
     ("overlaps", 30),
     ("diagnoses", 14),

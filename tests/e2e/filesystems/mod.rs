@@ -283,3 +283,18 @@ fn a_limit_on_the_size_of_files_is_a_full_disk() {
     write(&mut nbd, [0], 8);
     expect(&mut nbd, [0], 8);
 }
+
+/// btrfs keeps a large extent until all of it is overwritten, so overwrites that copy would need far more space.
+#[test]
+fn overwrites_take_no_more_space_on_btrfs() {
+    let mut site = Site::start("btrfs", 1, "128MiB");
+    let mut nbd = site.open();
+    write(&mut nbd, 0..64, 1);
+    site.restart(Signal::TERM, |_| {});
+    let data = files::find(&site.disk.path(), |name| name == "data").unwrap();
+    let attributes = run(program("lsattr", &[]).arg(data), PATIENCE).ok().stdout;
+    assert!(attributes.split(' ').next().unwrap().contains('C'), "{attributes}");
+    (2..6).for_each(|byte| write(&mut nbd, (0..64).step_by(2), byte));
+    assert_eq!(nbd.read(2 * MIB, 1).unwrap(), [5]);
+    assert!(!site.roles.quoin(&["status"]).stdout.contains("copy-on-write"));
+}

@@ -32,6 +32,7 @@ pub(super) const FOR_TESTS: &[Tool] = &[
     fixed("mkfs.ext4", "e2fsprogs"),
     fixed("e2fsck", "e2fsprogs"),
     fixed("mkfs.xfs", "xfsprogs"),
+    fixed("mkfs.btrfs", "btrfs-progs"),
     fixed("socat", "socat"),
     // Every Debian has the program `perl`, but not its library.
     fixed("prove", "perl"),
@@ -122,7 +123,7 @@ fn advice(purpose: &str, missing: &[&Tool], reason: &str) -> String {
     format!(
         "programs for {purpose} are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
          elsewhere: install the packages that have these programs (qemu, libnbd, nbdkit, fio with its nbd \
-         engine, e2fsprogs, xfsprogs, socat, HAProxy, strace, systemd, util-linux, xz, zstd, GnuTLS's tools, Chromium and its driver, npm, Perl::Critic)",
+         engine, e2fsprogs, xfsprogs, btrfs-progs, socat, HAProxy, strace, systemd, util-linux, xz, zstd, GnuTLS's tools, Chromium and its driver, npm, Perl::Critic)",
         names(missing)
     )
 }

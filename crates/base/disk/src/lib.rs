@@ -31,7 +31,7 @@ mod write_out;
 pub use aligned::aligned_copy;
 pub use cached_map::MapCache;
 pub use faulty::{Effect, Fault, FaultyDir, Operation};
-pub use filesystem::Filesystem;
+pub use filesystem::{ALWAYS_COPYING, Filesystem};
 pub use lock::{Lock, LockedFile, lock_file};
 pub use memory::MemDir;
 pub use os::OsDir;

@@ -67,7 +67,17 @@ impl OsDir {
 
     /// Describes the filesystem that it is on. The directory must have been locked once, because only a file can tell.
     pub fn filesystem(&self) -> io::Result<Filesystem> {
-        Filesystem::of(&fs::File::open(self.path.join(LOCK))?)
+        self.filesystem_of(LOCK)
+    }
+
+    /// Describes the filesystem as it treats one of the files.
+    pub fn filesystem_of(&self, name: &str) -> io::Result<Filesystem> {
+        Filesystem::of(&fs::File::open(self.path.join(name))?)
+    }
+
+    /// Has the files that are created from now on overwritten in place, if the filesystem would not do so by itself.
+    pub fn avoid_copy_on_write(&self) -> io::Result<()> {
+        filesystem::avoid_copy_on_write(&self.path)
     }
 
     fn open_file(&self, name: &str, mode: OpenMode) -> io::Result<fs::File> {

@@ -9,11 +9,15 @@ pub struct IscsiUsage {
     pub sole_initiator: Option<String>,
     /// How many sessions it has ever had. It tells other gateways whether redirected initiators arrive.
     pub logins: u64,
+    /// Some of the initiators whose machines no longer answer on any session.
+    pub silent: Vec<String>,
+    /// Whether that goes for all of the volume's clients.
+    pub is_cut_off: bool,
 }
 
 impl IscsiUsage {
     /// The usage of a volume that also has this many clients of other protocols.
     pub fn beside(self, other_clients: u32) -> Self {
-        Self { sole_initiator: self.sole_initiator.filter(|_| other_clients == 0), ..self }
+        if other_clients == 0 { self } else { Self { sole_initiator: None, is_cut_off: false, ..self } }
     }
 }

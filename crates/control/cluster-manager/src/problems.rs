@@ -6,6 +6,7 @@ mod causes;
 mod disks;
 mod headline;
 mod identity;
+mod initiators;
 mod keys;
 mod limits;
 mod links;
@@ -221,11 +222,13 @@ fn of_all_else(view: &View<'_>, scope: Scope) -> Vec<Finding> {
         ("keys", keys::find(view)),
         ("slow disks", of_cluster(disks::slow(view))),
         ("filling disks", of_cluster(disks::filling(view))),
+        ("copying filesystems", of_cluster(disks::copying(view))),
         ("shared filesystems", of_cluster(disks::sharing(view))),
         ("limits of copies", of_cluster(disks::at_limit(view))),
         ("pools", notable(view.pool_problems())),
         ("policies", notable(view.policy_problems())),
         ("limits", of_cluster(limits::find(view))),
+        ("initiators", of_cluster(initiators::find(view))),
         ("turns", of_cluster(turns::find(view))),
         ("standbys", notable(view.standby_problems())),
         ("repositories", notable(view.repository_problems())),

@@ -9,11 +9,11 @@
 //! Writes in flight are limited by the core instead, because they wait for storage nodes and not for clients.
 //!
 //! A client with a command window sends data that cannot be refused. That is counted apart, as *kept*, so that it
-//! never holds up the reads that it waits behind. Windows shrink as memory gets short. If the kept data alone exceeds
-//! the total all the same, whoever adds to it is disconnected.
+//! never holds up the reads that it waits behind. Its target keeps that within the same total.
 
 use crate::config::ClientLimits;
 use quoin_gateway::core::ANSWER_BYTES_MIN;
+use quoin_gateway::iscsi::{Kept, Room};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,10 +33,8 @@ pub(super) struct Accounts {
     requests_max: usize,
     share_bytes: usize,
     total_bytes: Cell<usize>,
-    /// The most that may be kept. It follows a lowered total only when the windows that were granted before have drained.
-    kept_bytes_max: Cell<usize>,
     held: Cell<usize>,
-    kept: Cell<usize>,
+    kept: Cell<Kept>,
     /// How many clients wait for memory that others hold.
     blocked: Cell<usize>,
     next: Cell<u64>,
@@ -52,8 +50,8 @@ struct State {
     unsent: Cell<usize>,
     /// Bytes of an incomplete request.
     unread: Cell<usize>,
-    /// Bytes of data that came within a command window, or were asked for, and whether some of it is incomplete.
-    kept: Cell<usize>,
+    /// The memory for a command window and its data, and whether some of that is incomplete.
+    kept: Cell<Kept>,
     keeps_incomplete: Cell<bool>,
     /// All bytes received and sent so far.
     moved: Cell<u64>,
@@ -78,9 +76,8 @@ impl Accounts {
             requests_max: limits.client_requests_max,
             share_bytes: limits.client_memory_bytes_max,
             total_bytes: Cell::new(limits.clients_memory_bytes_max),
-            kept_bytes_max: Cell::new(limits.clients_memory_bytes_max),
             held: Cell::new(0),
-            kept: Cell::new(0),
+            kept: Cell::default(),
             blocked: Cell::new(0),
             next: Cell::new(0),
             open: RefCell::default(),
@@ -103,12 +100,18 @@ impl Accounts {
 
     /// How many bytes are held for all clients.
     pub(super) fn held(&self) -> usize {
-        self.held.get() + self.kept.get()
+        self.held.get() + self.kept.get().data_bytes()
     }
 
     /// How many bytes are left of the total.
-    pub(super) fn free(&self) -> usize {
+    fn free(&self) -> usize {
         self.total_bytes.get().saturating_sub(self.held())
+    }
+
+    /// The limits of each client with a command window.
+    pub(super) fn room_of_sessions(&self) -> Room {
+        let (commands, share_bytes) = (self.requests_max, self.share_bytes);
+        Room { commands, share_bytes, pool_bytes: self.total_bytes.get() / 2, all: self.kept.get() }
     }
 
     /// Waits for a condition that comes true when memory is given back.
@@ -193,19 +196,20 @@ impl Account {
         unsent > UNSENT_BYTES_SMALL && unsent > self.accounts.share_bytes.min(self.accounts.free())
     }
 
-    /// This many bytes of data are kept for a client with a command window.
-    pub(super) fn keep(&self, bytes: usize, is_incomplete: bool) {
-        let (all, before) = (&self.accounts, self.state.kept.replace(bytes));
+    /// This much is kept for a client with a command window.
+    pub(super) fn keep(&self, kept: Kept, is_incomplete: bool) {
+        let (all, before) = (&self.accounts, self.state.kept.replace(kept));
         self.state.keeps_incomplete.set(is_incomplete);
-        all.kept.set(all.kept.get() - before + bytes);
-        if bytes < before {
-            if all.kept.get() <= all.total_bytes.get() / 2 {
-                all.kept_bytes_max.set(all.total_bytes.get());
-            }
+        all.kept.set(all.kept.get().with_part_changed(before, kept));
+        if kept.asked_bytes < before.asked_bytes || kept.unasked_bytes < before.unasked_bytes {
             all.freed.notify_waiters();
-        } else if bytes > before.max(SMALL_REQUEST_BYTES_MAX) && all.kept.get() > all.kept_bytes_max.get() {
-            self.state.evict.cancel();
         }
+    }
+
+    /// Memory that stays counted after the client has gone, because storage nodes still send it.
+    pub(super) fn leave_behind(&self, bytes: usize) -> LeftBehind {
+        self.accounts.held.set(self.accounts.held.get() + bytes);
+        LeftBehind { accounts: self.accounts.clone(), bytes }
     }
 
     /// Waits for the next answer.
@@ -294,6 +298,19 @@ impl Account {
     }
 }
 
+/// The answer to a read whose client has gone. Dropping it gives the memory back.
+pub(super) struct LeftBehind {
+    accounts: Rc<Accounts>,
+    bytes: usize,
+}
+
+impl Drop for LeftBehind {
+    fn drop(&mut self) {
+        self.accounts.held.set(self.accounts.held.get() - self.bytes);
+        self.accounts.freed.notify_waiters();
+    }
+}
+
 /// Counts a client that waits for memory that others hold.
 struct Blocked<'a>(&'a Accounts);
 
@@ -312,7 +329,7 @@ impl Drop for Blocked<'_> {
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.keep(0, false);
+        self.keep(Kept::NOTHING, false);
         self.accounts.open.borrow_mut().remove(&self.number);
         self.accounts.held.set(self.accounts.held.get() - self.state.held());
         self.accounts.freed.notify_waiters();
@@ -361,18 +378,6 @@ pub(super) mod tests {
         assert_eq!(alone.held(), 330, "no more than half of what is left");
         drop(hog);
         assert_eq!(alone.held(), 0);
-    }
-
-    #[test]
-    fn a_lower_total_does_not_evict_a_client_that_uses_the_window_it_has() {
-        let all = accounts(64 << 20, 64 << 20);
-        let client = all.open();
-        client.keep(40 << 20, false);
-        all.set_total(32 << 20);
-        [39, 50, 1].into_iter().for_each(|mib| client.keep(mib << 20, false));
-        assert!(!client.state.evict.is_cancelled());
-        client.keep(40 << 20, false);
-        assert!(client.state.evict.is_cancelled());
     }
 
     #[test]
@@ -449,18 +454,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn kept_data_stops_no_read_and_is_bounded_all_the_same() {
+    fn kept_data_stops_no_read_and_costs_only_a_client_that_owes_some() {
         let all = accounts(4 << 20, 4 << 20);
-        let clients = [(); 4].map(|()| all.open());
+        let clients = [(); 3].map(|()| all.open());
         let evicted = || clients.each_ref().map(|client| client.state.evict.is_cancelled());
-        clients[0].keep(3 << 20, false);
-        clients[1].keep(1 << 20, true);
+        let data = |unasked_bytes| Kept { unasked_bytes, ..Kept::NOTHING };
+        clients[0].keep(data(3 << 20), false);
+        clients[1].keep(data(1 << 20), true);
         assert!(all.free() == 0 && clients[0].begin(1 << 20));
-        clients[2].keep(4096, false);
-        clients[3].keep(1 << 20, false);
-        assert_eq!(evicted(), [false, false, false, true]);
+        clients[2].keep(data(1 << 20), false);
+        assert_eq!(evicted(), [false; 3]);
         all.evict_stalled();
-        assert_eq!(evicted(), [false, true, false, true], "waiting for storage is not the client's fault");
+        assert_eq!(evicted(), [false, true, false], "waiting for storage is not the client's fault");
         drop(clients);
         assert_eq!(all.held(), 0);
     }

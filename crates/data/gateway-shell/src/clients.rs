@@ -137,6 +137,13 @@ impl Clients {
         }
     }
 
+    /// Withdraws the reads of a client that has gone. Those that storage nodes already have keep their memory, or else
+    /// clients that come and go could ask for any amount.
+    pub(super) fn drop_reads(&self, core: &mut Core, id: ClientId, link: &Link) {
+        self.tickets.borrow_mut().leave_behind(id, |bytes| link.account.leave_behind(bytes));
+        self.withdraw(core, link.connection.opened(), |waiting| waiting.client == id && waiting.is_read);
+    }
+
     /// Queues the answer to a request. Returns the client, if it is still connected.
     pub(super) fn answer(
         &self,

@@ -22,6 +22,7 @@ use quoin_cipher::Cipher;
 use quoin_gateway::connections::{Connection, Opened, Terms};
 use quoin_gateway::control::Description;
 use quoin_gateway::core::{ANSWER_BYTES_MIN, ClientOperation, Core, Location, Reply, SnapshotRef};
+use quoin_gateway::iscsi::Kept;
 use quoin_os::clock;
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
 use quoin_replication::writer::Failure;
@@ -290,9 +291,9 @@ impl Client {
         }
     }
 
-    /// This many bytes of data are kept for a client with a window.
-    pub(super) fn keep(&self, bytes: usize, is_incomplete: bool) {
-        self.link.account.keep(bytes, is_incomplete);
+    /// This much is kept for a client with a window.
+    pub(super) fn keep(&self, kept: Kept, is_incomplete: bool) {
+        self.link.account.keep(kept, is_incomplete);
     }
 
     /// Whether the client leaves so much unread that nothing more should be taken from it.
@@ -338,16 +339,17 @@ impl Client {
         }
     }
 
-    /// Waits for the answers to requests in flight if the client is still there, then sends them.
+    /// Waits for the answers to requests in flight, then sends them.
     pub(super) async fn leave(&self) -> Result<(), Ended> {
-        let account = &self.link.account;
-        while account.is_busy() {
-            tokio::select! {
-                () = account.next_answer() => {}
-                () = self.link.socket.hung_up() => return Ok(()),
-            }
+        while self.link.account.is_busy() {
+            self.link.account.next_answer().await;
         }
         self.send_last().await
+    }
+
+    /// Forgets the requests that wait for room.
+    pub(super) fn drop_postponed(&self) {
+        self.postponed.borrow_mut().clear();
     }
 
     /// Sends what is queued. A client that does not fetch its answers must not delay the next gateway for the others.
@@ -374,6 +376,9 @@ impl Drop for Client {
                 if self.link.pace == Pace::Socket && self.shell.core.borrow().has_backlog(id) =>
             {
                 self.shell.handle(|core, _| self.withdraw(core, |_| true));
+            }
+            Opened::Volume(_) if self.link.pace == Pace::Socket && self.link.account.is_busy() => {
+                self.shell.handle(|core, _| self.shell.clients.drop_reads(core, self.id, &self.link));
             }
             Opened::Volume(_) => {}
         }

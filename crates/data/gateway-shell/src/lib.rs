@@ -55,7 +55,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
@@ -108,8 +108,7 @@ struct Gateway {
     /// The first shard.
     shell: Rc<Shell>,
     shards: Shards,
-    /// Held while a request to attach is in flight.
-    attaching: Mutex<()>,
+    attaching: volumes::Locks,
     portal: iscsi::Portal,
     /// `None`: every NBD client may use every volume.
     nbd_access: Option<nbd::Access>,
@@ -200,7 +199,7 @@ async fn run_local(
     let gateway = Rc::new(Gateway {
         shell: shell.clone(),
         shards: Shards::new(shell.clone(), shared),
-        attaching: Mutex::new(()),
+        attaching: volumes::Locks::default(),
         portal: iscsi::Portal::new(access),
         nbd_access,
         nbd_refusals: LogLimit::default(),

@@ -153,11 +153,12 @@ async fn complete(gateway: &Gateway, request: &mut v1::GatewayHeartbeatRequest, 
     };
     let contribute = move |shell: &Rc<Shell>| {
         let (attachments, reports) = look(shell, Control::contribute);
-        (attachments, figures(shell, reports))
+        (attachments, shell.control.borrow().failed_redirects(clock::now()), figures(shell, reports))
     };
     let mut all = vec![figures(shell, reports)];
     for answer in shards.all().skip(1).map(|shard| shards.ask(shard, contribute)).collect::<Vec<_>>() {
-        let (attachments, figures) = answer.await;
+        let (attachments, failed_redirects, figures) = answer.await;
+        request.failed_redirects.extend(failed_redirects);
         shell.control.borrow().add_attachments(request, attachments);
         all.push(figures);
     }

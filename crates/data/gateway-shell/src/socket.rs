@@ -110,6 +110,18 @@ impl ClientSocket {
         self.plain.end_when_silent(peer_timeout)
     }
 
+    /// Asks the client's machine for a sign of life whenever it has been silent for this long. It may still be silent
+    /// for the whole `peer_timeout`.
+    pub(super) fn ask_when_silent(&self, time: Duration) -> io::Result<()> {
+        rustix::net::sockopt::set_tcp_keepidle(&self.plain, time)?;
+        Ok(rustix::net::sockopt::set_tcp_keepintvl(&self.plain, time / 2)?)
+    }
+
+    /// The time since the client's machine last sent anything.
+    pub(super) fn silence(&self) -> Duration {
+        quoin_os::silence::of_peer(&self.plain).unwrap_or_default()
+    }
+
     /// Whether this is a Unix socket, which is protected by its permissions.
     pub(super) fn is_local(&self) -> bool {
         self.plain.is_unix()

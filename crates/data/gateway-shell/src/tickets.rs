@@ -1,5 +1,6 @@
 //! The clients' requests that are in flight.
 
+use super::account::LeftBehind;
 use super::clients::ClientId;
 use super::front_end::Tag;
 use quoin_gateway::core::Ticket;
@@ -22,6 +23,8 @@ pub(super) struct Waiting {
 #[derive(Default)]
 pub(super) struct Tickets {
     waiting: HashMap<Ticket, Waiting>,
+    /// The memory of those whose clients have gone.
+    left_behind: HashMap<Ticket, LeftBehind>,
     reads: usize,
     last: u64,
 }
@@ -38,7 +41,16 @@ impl Tickets {
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<Waiting> {
         let waiting = self.waiting.remove(&ticket)?;
         self.reads -= usize::from(waiting.is_read);
+        if !self.left_behind.is_empty() {
+            self.left_behind.remove(&ticket);
+        }
         Some(waiting)
+    }
+
+    /// Keeps the memory of a client's reads counted until they are answered.
+    pub(super) fn leave_behind(&mut self, client: ClientId, count: impl Fn(usize) -> LeftBehind) {
+        let reads = self.waiting.iter().filter(|(_, waiting)| waiting.client == client && waiting.is_read);
+        self.left_behind.extend(reads.map(|(ticket, waiting)| (*ticket, count(waiting.answer_bytes))));
     }
 
     /// The tickets that fit, the newest first.

@@ -9,8 +9,12 @@ use quoin_gateway::core::LONG_WAIT_FOR_TURN;
 use quoin_gateway::shards::REPORT_MAX;
 use quoin_os::clock;
 use quoin_rpc::is_unreachable;
-use quoin_types::{SnapshotId, VolumeId};
+use quoin_types::{Moment, SnapshotId, VolumeId};
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
 use tonic::{Code, Status};
 
 /// How long an NBD client's open keeps trying to reach a cluster manager.
@@ -20,10 +24,46 @@ const TURN_MAX: Duration = Duration::from_secs(15);
 /// The pause between attempts.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
+/// How many requests to attach are in flight. The managers commit them together, and more would only wait there. If more
+/// than 20 timed out at once, HTTP/2 would take that for an attack and end the connection.
+const CALLS_MAX: usize = 16;
+const NO_ANSWER: &str = "no cluster manager answers";
+
+/// The locks on attaching (rule A4).
+pub(super) struct Locks {
+    by_name: RefCell<HashMap<String, Weak<Mutex<()>>>>,
+    calls: Semaphore,
+    /// When the managers last answered one of those.
+    answered_at: Cell<Option<Moment>>,
+}
+
+impl Default for Locks {
+    fn default() -> Self {
+        Self { by_name: RefCell::default(), calls: Semaphore::new(CALLS_MAX), answered_at: Cell::new(None) }
+    }
+}
+
+impl Locks {
+    fn managers_answer(&self) -> bool {
+        self.answered_at.get().is_some_and(|at| clock::now().since(at) < OPEN_MAX / 4)
+    }
+
+    fn of(&self, name: String) -> Arc<Mutex<()>> {
+        let mut all = self.by_name.borrow_mut();
+        if all.len() == all.capacity() {
+            // Clients choose the names, so unused ones go before the table grows.
+            all.retain(|_, lock| lock.strong_count() > 0);
+        }
+        let lock = all.get(&name).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(name, Arc::downgrade(&lock));
+        lock
+    }
+}
+
 pub(super) fn open_error(status: &Status) -> OpenError {
     if std::error::Error::source(status).is_some() {
         // It was made here, for a broken connection, and says little more than "http2 error".
-        return OpenError::new(Unavailable, format!("no cluster manager answers ({})", status.message()));
+        return OpenError::new(Unavailable, format!("{NO_ANSWER} ({})", status.message()));
     }
     let kind = match status.code() {
         Code::NotFound => Unknown,
@@ -49,8 +89,9 @@ pub(super) async fn attach(
     loop {
         step = match step {
             AttachStep::Ask => ask(gateway, attaching.clone(), lock.is_some()).await?,
-            AttachStep::Lock => {
-                lock = Some(gateway.attaching.lock().await);
+            AttachStep::Lock(name) => {
+                let of_volume = gateway.attaching.of(name).lock_owned().await;
+                lock = Some((of_volume, gateway.attaching.calls.acquire().await));
                 AttachStep::Ask
             }
             AttachStep::Call(request) => {
@@ -59,6 +100,7 @@ pub(super) async fn attach(
                     .managers
                     .agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner()));
                 let reply = call.await.map_err(|status| open_error(&status))?;
+                gateway.attaching.answered_at.set(Some(clock::now()));
                 super::manager::learn_nodes(shell, &reply.nodes);
                 attaching.on_reply(reply)
             }
@@ -94,7 +136,7 @@ pub(super) async fn attach(
     }
 }
 
-/// Asks the volume's shard for the next step. One that hangs must not keep the lock from other volumes.
+/// Asks the volume's shard for the next step. One that hangs must not keep the lock for ever.
 async fn ask(
     Gateway { shards, .. }: &Gateway,
     attaching: Attaching,
@@ -115,7 +157,7 @@ pub(super) async fn describe(Gateway { shards, .. }: &Gateway, name: &str) -> Re
 
 /// Repeats an attempt while the gateway cannot answer, for as long as an NBD client may wait.
 pub(super) async fn patiently<T>(attempt: impl AsyncFn() -> Result<T, OpenError>) -> Result<T, OpenError> {
-    let mut obstacle = "no cluster manager answers".to_owned();
+    let mut obstacle = NO_ANSWER.to_owned();
     let attempts = async {
         loop {
             match attempt().await {
@@ -142,6 +184,9 @@ pub(super) async fn open(
             let volume = get_by_name(shell, name).await.ok();
             let elsewhere = volume.and_then(|volume| shell.control.borrow().attachment_elsewhere(&volume));
             Err(OpenError { elsewhere, ..error })
+        }
+        Err(error) if error.message.starts_with(NO_ANSWER) && gateway.attaching.managers_answer() => {
+            Err(OpenError::new(Unavailable, "the gateway is busy attaching other volumes; try again later"))
         }
         Err(error) => Err(error),
     }

@@ -3,11 +3,12 @@
 //! [`writer`] is the gateway's side: it numbers writes, sends them to all voters, counts their positions, decides when
 //! a client may be answered, attaches, and brings replicas back. [`replica`] is the storage node's side: it decides
 //! what a replica may promise, accept and serve. [`reader`] reads snapshots from any replica, without an attachment.
-//! None of them uses a socket, disk, clock, thread or random source. They take the time as a parameter, and return
-//! messages and storage operations.
+//! [`flow`] measures the link to a node. None of them uses a socket, disk, clock, thread or random source. They take
+//! the time as a parameter, and return messages and storage operations.
 //!
 //! `docs/internals/replication.md` states the rules and why they hold. Comments here cite them by number, such as W1.
 
+pub mod flow;
 pub mod history;
 mod nearby;
 pub mod reader;

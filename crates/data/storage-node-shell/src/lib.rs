@@ -108,6 +108,7 @@ struct Shell {
     unsent_bytes: Cell<(usize, Moment)>,
     peers: RefCell<HashMap<PullId, peer::Peer>>,
     budget: Budget,
+    place: filesystem::Place,
     threads: IoThreads,
     queued_reads: QueuedReads,
     /// The routes to peers. Their memory also takes the large data that arrives on any connection or that the store
@@ -183,6 +184,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         unsent_bytes: Cell::new((0, Moment::ZERO)),
         peers: RefCell::default(),
         budget,
+        place: filesystem::Place::of(&started.dir),
         threads,
         queued_reads: QueuedReads::default(),
         routes,

@@ -55,6 +55,7 @@ async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Ro
     while let Some(mut request) = with_agent(shell, |agent, node| agent.heartbeat(node, clock::now())) {
         request.unix_ms = clock::unix_ms();
         request.trial = is_trial;
+        request.copying_filesystem.clone_from(&shell.place.copying_filesystem);
         request.inventory = with_agent(shell, |agent, node| inventory(agent, node, cataloguer)).flatten();
         request.exposed_files = quoin_service::secrets::exposed();
         let held_bytes = with_agent(shell, |_, node| node.engine().promisable() * EXTENT_BYTES).unwrap_or(0);
@@ -132,12 +133,17 @@ pub(super) async fn end_if_failed(shell: &Shell) -> Result<(), Fatal> {
     std::mem::forget(shell.node.borrow_mut().take());
     shell.sessions.borrow().values().for_each(|link| link.closed.cancel());
     if let Some(last) = last {
-        send_last(shell, last).await;
+        send_last(shell, NodeHeartbeatRequest { disk_failure: format!("has failed ({fatal})"), ..last })
+            .await;
     }
     Err(fatal)
 }
 
-async fn send_last(shell: &Shell, last: NodeHeartbeatRequest) {
+async fn send_last(shell: &Shell, mut last: NodeHeartbeatRequest) {
+    // systemd stops a node whose device is gone, which would look like an operator's wish.
+    if shell.place.has_vanished() {
+        "has disappeared".clone_into(&mut last.disk_failure);
+    }
     let call = shell.managers.heartbeat(GOODBYE_MAX, async |mut client| {
         Ok(client.node_heartbeat(last.clone()).await?.into_inner())
     });

@@ -46,6 +46,9 @@ pub(super) async fn start(
         .map_err(RunError::io(format!("cannot create {}", config.data_dir.display())))?;
     let dir = OsDir::open(&config.data_dir)
         .map_err(RunError::io(format!("cannot open {}", config.data_dir.display())))?;
+    if let Err(error) = dir.avoid_copy_on_write() {
+        tracing::warn!(%error, "cannot turn copy-on-write off for new files");
+    }
     let dir = Arc::new(dir.with_map_files_max(budget.map_files_max));
     let managers = Managers::remembered_in(dir.clone(), &config.managers)?;
     client.get_or_init(|| managers.clone());

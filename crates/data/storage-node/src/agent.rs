@@ -126,6 +126,8 @@ impl Agent {
             // The shell has the wall clock and the catalog, and knows the filesystem.
             unix_ms: 0,
             trial: false,
+            copying_filesystem: String::new(),
+            disk_failure: String::new(),
             exposed_files: Vec::new(),
             filesystem: None,
             inventory: None,

@@ -53,4 +53,5 @@ pub use ops::scrub::{Damage, Harm, Scrub, ScrubJob, ScrubReport};
 pub use ops::snapshot::Snapshot;
 pub use options::{Identity, Lsn, Opened, Options, Space, Statistics};
 pub use speed::{Average, Latency, Speed};
+pub use startup::open::DATA as DATA_FILE;
 pub use startup::unopened::{LastStart, Unopened};

@@ -52,14 +52,20 @@ impl From<v1::IoLimitsChange> for IoLimitsChange {
 }
 
 impl From<IscsiUsage> for v1::IscsiUsage {
-    fn from(IscsiUsage { clients, sole_initiator, logins }: IscsiUsage) -> Self {
-        Self { clients, sole_initiator: sole_initiator.unwrap_or_default(), logins }
+    fn from(IscsiUsage { clients, sole_initiator, logins, silent, is_cut_off }: IscsiUsage) -> Self {
+        Self { clients, sole_initiator: sole_initiator.unwrap_or_default(), logins, silent, is_cut_off }
     }
 }
 
 impl From<v1::IscsiUsage> for IscsiUsage {
-    fn from(v1::IscsiUsage { clients, sole_initiator, logins }: v1::IscsiUsage) -> Self {
-        Self { clients, sole_initiator: Some(sole_initiator).filter(|name| !name.is_empty()), logins }
+    fn from(v1::IscsiUsage { clients, sole_initiator, logins, silent, is_cut_off }: v1::IscsiUsage) -> Self {
+        Self {
+            clients,
+            sole_initiator: Some(sole_initiator).filter(|name| !name.is_empty()),
+            logins,
+            silent,
+            is_cut_off,
+        }
     }
 }
 

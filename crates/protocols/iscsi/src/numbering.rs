@@ -15,11 +15,13 @@ pub(crate) struct Numbering {
     /// How many numbered tasks may be in flight, and how many are.
     window: u32,
     occupied: u32,
+    /// How many more numbers the caller has memory for, if it has said so. Invariant: at least `promised`.
+    places: Option<u32>,
 }
 
 impl Numbering {
     pub(crate) fn new(window: u32) -> Self {
-        Self { stat_sn: 0, exp_cmd_sn: 0, promised: 0, window, occupied: 0 }
+        Self { stat_sn: 0, exp_cmd_sn: 0, promised: 0, window, occupied: 0, places: None }
     }
 
     /// The first login request says where the numbers begin (11.12.8).
@@ -49,6 +51,7 @@ impl Numbering {
     pub(crate) fn advance(&mut self) {
         self.exp_cmd_sn = self.exp_cmd_sn.wrapping_add(1);
         self.promised -= 1;
+        self.places = self.places.map(|places| places - 1);
     }
 
     pub(crate) fn occupy(&mut self) {
@@ -63,13 +66,21 @@ impl Numbering {
         self.window = commands;
     }
 
+    pub(crate) fn set_places(&mut self, places: u32) {
+        self.places = Some(places.max(self.promised));
+    }
+
+    pub(crate) fn places(&self) -> u32 {
+        self.places.unwrap_or(self.promised)
+    }
+
     /// Whether the initiator believes the window to be closed, although there is room.
     pub(crate) fn has_reopened(&self) -> bool {
         self.promised == 0 && self.room() > 0
     }
 
     fn room(&self) -> u32 {
-        self.window.min(WINDOW_MAX).saturating_sub(self.occupied)
+        self.window.min(WINDOW_MAX).saturating_sub(self.occupied).min(self.places.unwrap_or(u32::MAX))
     }
 
     /// Puts the window into a header.

@@ -33,6 +33,10 @@ pub struct Gateway {
     pub is_prompt: bool,
     /// For how long limits have held back each of its volumes, and still do.
     pub held_back_ms: u64,
+    /// The initiators of each of its volumes that no longer answer.
+    pub silent_initiators: Vec<String>,
+    /// The initiators that it sends elsewhere in vain.
+    pub failed_redirects: Vec<v1::FailedRedirect>,
     /// The age of the oldest request of each of its volumes.
     pub waiting_ms: u64,
     /// The requests that it has ever answered.
@@ -121,6 +125,8 @@ impl Gateway {
             is_idle: false,
             is_prompt: false,
             held_back_ms: 0,
+            silent_initiators: Vec::new(),
+            failed_redirects: Vec::new(),
             waiting_ms: 0,
             load: v1::Load::default(),
             is_watch_stalled: false,
@@ -299,6 +305,7 @@ impl Gateway {
             .map(|(id, served)| served.report(*id, &self.obstacles, self.layout.copy_time, now))
             .collect();
         self.heartbeat.load = Some(self.load);
+        self.heartbeat.failed_redirects.clone_from(&self.failed_redirects);
         for report in &mut self.heartbeat.attachments {
             (report.held_back_ms, report.at_limit) = (self.held_back_ms, self.held_back_ms > 0);
             report.waiting_ms = self.waiting_ms;
@@ -313,7 +320,8 @@ impl Gateway {
         }
         if !self.heartbeat.iscsi_addresses.is_empty() {
             for report in &mut self.heartbeat.attachments {
-                report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
+                let (clients, silent) = (report.clients, self.silent_initiators.clone());
+                report.iscsi = Some(v1::IscsiUsage { clients, silent, ..Default::default() });
             }
         }
         for (served, report) in self.volumes.values().zip(&mut self.heartbeat.attachments) {

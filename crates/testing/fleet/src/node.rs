@@ -39,6 +39,10 @@ pub struct Node {
     pub filesystem: Option<(Vec<NodeId>, u64)>,
     /// How many copies and snapshots it can hold, if it says so.
     pub replica_limit: Option<v1::ReplicaLimit>,
+    /// Its filesystem, if that is copy-on-write.
+    pub copying_filesystem: String,
+    /// What has happened to its disk, in its last heartbeat.
+    pub disk_failure: String,
     /// The format of its disk.
     pub disk_format: u32,
     /// The id that it has, or had when it last ran.
@@ -93,6 +97,8 @@ impl Node {
             host: String::new(),
             filesystem: None,
             replica_limit: None,
+            copying_filesystem: String::new(),
+            disk_failure: String::new(),
             disk_format: 5,
             space: BTreeMap::new(),
             heartbeats: 0,
@@ -224,6 +230,8 @@ impl Node {
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
                 disk_format: self.disk_format,
                 replica_limit: self.replica_limit.clone(),
+                copying_filesystem: self.copying_filesystem.clone(),
+                disk_failure: self.disk_failure.clone(),
                 inventory: self.is_asked_for_inventory.then(|| self.inventory().encode_to_vec()),
                 ..Default::default()
             };

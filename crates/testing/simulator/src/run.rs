@@ -120,6 +120,11 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.counts_waits {
         checker::commits_wait_once::run(world, step)?;
     }
+    if let Some(rate) = world.setup.link_bytes_per_second {
+        checker::overload_only_slows_down::run(world, rate, step)?;
+        // The last round has only a few seconds for all data.
+        world.lift_link_rates();
+    }
     cause_faults(world)?;
     checker::never_stalled::nodes_kept_answering(world)?;
     checker::volumes_share_fairly::shares_are_even(world)?;

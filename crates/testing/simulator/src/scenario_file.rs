@@ -49,6 +49,8 @@ pub(crate) enum Feature {
     SlowDisks,
     /// A modest volume shares such disks with greedy ones.
     Neighbours,
+    /// A modest volume shares slow links with greedy ones.
+    SlowLinks,
     /// Clients commit, and their waits for the disks are counted.
     Commits,
     /// One thing is made slow, and the diagnosis must name it.

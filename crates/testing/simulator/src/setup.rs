@@ -195,6 +195,8 @@ pub(crate) struct Setup {
     pub(crate) scrub_bytes_per_second: Option<u64>,
     /// The shortest and the longest delay of a message between machines.
     pub(crate) delay: (Nanos, Nanos),
+    /// What each machine's link carries in each direction, if that is limited.
+    pub(crate) link_bytes_per_second: Option<u64>,
     /// The shortest time that a sync takes.
     pub(crate) disk_latency: Nanos,
     /// How many times as long a sync may take, apart from bad moments. Batches overlap only on disks that vary little.
@@ -288,6 +290,7 @@ impl Setup {
                 (100 * MICROSECOND, 5 * MILLISECOND),
             ]),
             disk_latency: random.pick(&[20, 100, 400, 2_000]) * MICROSECOND,
+            link_bytes_per_second: None,
             journal_files: 4,
             disk_writes_per_second: None,
             uncached_permille: random.pick(&[0, 100, 500]),
@@ -351,6 +354,7 @@ impl Setup {
         let setup = if scenario.fills() { setup.filled(random) } else { setup };
         let setup = if scenario.has(Feature::SlowDisks) { setup.slowed(random) } else { setup };
         let setup = if scenario.has(Feature::Neighbours) { setup.with_neighbours(random) } else { setup };
+        let setup = if scenario.has(Feature::SlowLinks) { setup.with_slow_links(random) } else { setup };
         let setup = if scenario.has(Feature::Commits) { setup.with_commits(seed, random) } else { setup };
         let setup = if scenario.has(Feature::Culprit) {
             setup.with_culprit(Culprit::of(seed), random)
@@ -632,6 +636,37 @@ impl Setup {
             capacity_bytes: 256 << 20,
             scrub_bytes_per_second: None,
             ..setup
+        }
+    }
+
+    /// The same set-up with a modest volume and greedy ones, on fast disks behind links from 20 Mbit/s up. Gateways have
+    /// as little memory as their settings allow, or what a small machine gets.
+    fn with_slow_links(mut self, random: &mut Random) -> Self {
+        for (index, volume) in self.volumes.iter_mut().enumerate() {
+            let (bytes, depth) =
+                random.pick(&[(1 << 20, 64), (1 << 20, 8), (128 << 10, 64), (BLOCK_BYTES, 64)]);
+            let greedy = Habit::Bulk { bytes, depth, reads_permille: random.pick(&[0, 0, 500, 1000]) };
+            (volume.replicas, volume.min_replicas) = (self.replicas, 0);
+            (volume.segments, volume.segment_bytes) = (random.pick(&[1, 2]), 128 * EXTENT_BYTES);
+            (volume.clients, volume.habit) = (1, Some(if index == 0 { Habit::Modest } else { greedy }));
+            volume.is_late = false;
+        }
+        Self {
+            nodes: self.replicas,
+            link_bytes_per_second: Some(random.pick(&[20, 20, 50, 100, 100, 300, 1000]) * 1_000_000 / 8),
+            local_gateways: random.one_in(2),
+            retained_bytes_max: random.pick(&[2 << 20, 32 << 20]),
+            timing: Timing::default(),
+            delay: random.pick(&[(20 * MICROSECOND, 60 * MICROSECOND), (500 * MICROSECOND, 2 * MILLISECOND)]),
+            disk_latency: random.pick(&[20, 100]) * MICROSECOND,
+            journal_files: 64,
+            capacity_bytes: 512 << 20,
+            scrub_bytes_per_second: None,
+            // A deep queue takes minutes on the slowest links.
+            client_timeout: 600 * SECOND,
+            tests_promises: false,
+            operations: 0,
+            ..self
         }
     }
 

@@ -30,6 +30,8 @@ pub(crate) struct GatewayReport {
     pub(crate) left: bool,
     /// The volumes that had clients then.
     pub(crate) stranded: Vec<VolumeId>,
+    /// The initiators that it sends to other gateways in vain.
+    pub(crate) failed_redirects: Vec<v1::FailedRedirect>,
     /// Whether it probes storage nodes. Only simulated ones do not.
     pub(crate) probes: bool,
     pub(super) seen: Seen,
@@ -97,6 +99,7 @@ impl Live {
             host: heartbeat.host.clone(),
             left: heartbeat.leaving,
             stranded: heartbeat.stranded.iter().take(STRANDED_MAX).copied().map(VolumeId).collect(),
+            failed_redirects: heartbeat.failed_redirects.iter().take(STRANDED_MAX).cloned().collect(),
             probes: heartbeat.probes,
             seen: self.read_seen(heartbeat.seen.unwrap_or_default()),
             load: heartbeat.load.unwrap_or_default(),

@@ -44,6 +44,10 @@ pub(crate) struct NodeReport {
     pub(crate) disk_is_slow: bool,
     /// Its data is in a place that a reboot may erase.
     pub(crate) is_trial: bool,
+    /// Its filesystem, if that needs new space to overwrite its data.
+    pub(crate) copying_filesystem: Option<String>,
+    /// What has happened to its disk, if it ends for that reason.
+    pub(crate) disk_failure: Option<String>,
     /// How many replicas it can hold.
     pub(crate) replica_limit: Option<ReplicaLimit>,
     /// How long its oldest request to the disk has gone unanswered.

@@ -56,6 +56,20 @@ pub(super) fn trial(view: &View<'_>, node: &Node) -> Option<Problem> {
     ))
 }
 
+/// One line about all disks that overwrites can fill. They work until then, so the cluster stays healthy.
+pub(super) fn copying(view: &View<'_>) -> Option<Problem> {
+    let named = view.state.nodes().values().filter_map(|node| {
+        Some(format!("{} ({})", node.name, view.live.node_report(node)?.copying_filesystem.as_ref()?))
+    });
+    let named: Vec<String> = named.collect();
+    let fact = format!(
+        "the files of storage node {} are copy-on-write, so overwrites can fill the filesystem and stop the node",
+        first_few(&named)
+    );
+    let advice = "add a disk on ext4 or XFS, or a new directory on btrfs, and then remove the old one";
+    (!named.is_empty()).then(|| (Rank::Notable, Remark::from(advice).as_advice_for(fact)))
+}
+
 /// Whether a drain looks promising. If the planner finds no place after all, the drain says why.
 fn has_spare(view: &View<'_>, node: &Node) -> bool {
     let nodes = view.state.nodes();

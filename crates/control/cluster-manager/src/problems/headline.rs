@@ -38,14 +38,33 @@ impl Headline {
         let who = if is_whole { name.clone() } else { on_machine(&list_titles(&absent), name) };
         let is_one = absent.len() == 1;
         let them = if is_one { "it" } else { "them" };
+        let only_nodes = processes.iter().all(|process| matches!(process, Process::Node(_)));
+        let machine_answers = machine.processes.iter().any(|process| !absences.contains_key(process));
+        let disk_failure = match processes {
+            [Process::Node(id)] => {
+                view.live.node_report(&view.state.nodes()[id]).and_then(|last| last.disk_failure.as_ref())
+            }
+            _ => None,
+        };
+        let disks = if is_one { "its disk" } else { "their disks" };
         let advice = match together {
+            _ if disk_failure.is_some() => format!("check that disk, its cable and `dmesg` on {name}"),
             Absence { is_maintenance: true, .. } => String::new(),
             Absence { was_stopped: true, .. } => format!("start {them} again"),
             _ if is_whole => format!("check that {name} is on, can be reached, and runs its services"),
+            // A node that waits for a stalled disk cannot even send heartbeats.
+            _ if only_nodes && machine_answers => {
+                format!("{name} still answers, so start {them}, or check {disks} and the logs there")
+            }
+            _ if only_nodes => format!("start {them}, or check {disks}, the logs and the network of {name}"),
             _ => format!("start {them}, or check the logs and the network of {name}"),
         };
+        let text = match disk_failure {
+            Some(failure) => format!("the disk of {who} {failure}"),
+            None => format!("{who} {}", what_happened(together, is_one, view.live.surroundings().unix_ms)),
+        };
         let cause = v1::Cause {
-            text: format!("{who} {}", what_happened(together, is_one, view.live.surroundings().unix_ms)),
+            text,
             machine: name.clone(),
             key: format!("machine/{name}"),
             node: if let [Process::Node(id)] = processes { id.0 } else { 0 },

@@ -42,7 +42,7 @@ pub(super) struct Connection {
     pub(super) grant: Grant,
     /// Whether the target has queued something since it last sent.
     pub(super) has_output: Cell<bool>,
-    /// While a write waits for memory: how many free bytes were too few.
+    /// While a write waits for memory: how many bytes the large writes of all sessions had then.
     pub(super) starved_at: Cell<Option<usize>>,
     /// Notified when a command begins to wait for memory.
     pub(super) must_wait: Notify,
@@ -140,7 +140,11 @@ impl Reader<'_> {
     /// Passes on what the initiator sends, until no more comes. Commands that wait do not stop the reading.
     async fn run(&mut self, input: &mut BytesMut) -> Result<(), Ended> {
         let Connection { shell, client, starved_at, must_wait, .. } = self.connection;
-        let has_more_room = || starved_at.get().is_none_or(|too_few| shell.accounts.free() > too_few);
+        let has_more_room = || {
+            starved_at
+                .get()
+                .is_none_or(|too_many| shell.accounts.room_of_sessions().all.asked_bytes < too_many)
+        };
         loop {
             let is_congested = client.batch(|core, now| {
                 self.served.apply(core, |target| target.on_input(self.id, input, now));

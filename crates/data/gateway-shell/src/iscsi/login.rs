@@ -2,10 +2,10 @@
 
 use super::connection::Admitted;
 use super::metrics::Outcome;
-use super::{Incoming, LOGIN_READ_BYTES, current_rules, locate, wire};
+use super::{Incoming, LOGIN_READ_BYTES, current_rules, locate};
 use crate::front_end::Ended;
 use bytes::{Bytes, BytesMut};
-use quoin_gateway::iscsi::first_window;
+use quoin_gateway::iscsi::FIRST_WINDOW;
 use quoin_gateway::iscsi::locate::Outcome as Located;
 use quoin_gateway::iscsi::login::{Applicant, Denial};
 use quoin_iscsi::{Caller, Login, RANDOM_BYTES, Refusal, Session, Step};
@@ -83,7 +83,7 @@ impl<'a> Attempt<'a> {
     fn new(incoming: &'a Incoming<'a>) -> io::Result<Self> {
         let mut random = [0; RANDOM_BYTES];
         getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
-        let login = Login::new(random, first_window(wire::room(incoming.shell)));
+        let login = Login::new(random, FIRST_WINDOW);
         let tsih = incoming.gateway.portal.next_tsih();
         Ok(Self { incoming, login, tsih, applicant: None, user: None, denial: None, admitted: None })
     }

@@ -171,6 +171,7 @@ pub(super) async fn serve(
     let shell = &gateway.shell;
     let limits = shell.config.limits;
     socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
+    socket.ask_when_silent(wire::ASK_AFTER)?;
     let incoming = Incoming { gateway, shell, socket: Rc::new(socket), peer, permit };
     let mut input = BytesMut::new();
     let login =

@@ -1,21 +1,19 @@
 //! A connection, as its target sees it.
 
 use super::connection::Connection;
-use crate::Shell;
 use bytes::{Bytes, BytesMut};
 use quoin_gateway::iscsi::{Link, Room, SessionMemory};
 use quoin_iscsi::{Buffer, Sink};
 use quoin_os::landing::Chunk;
 use std::rc::Rc;
+use std::time::Duration;
+
+/// An idle initiator's machine is asked for a sign of life after this time.
+pub(super) const ASK_AFTER: Duration = Duration::from_secs(2);
+/// It counts as silent when it has missed three of those questions. Linux gives a path up after 5 to 10 s.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) struct Wire(pub(super) Rc<Connection>);
-
-/// The limits of each session.
-pub(super) fn room(shell: &Shell) -> Room {
-    let limits = &shell.config.limits;
-    let (commands, share_bytes) = (limits.client_requests_max, limits.client_memory_bytes_max);
-    Room { commands, share_bytes, free_bytes: shell.accounts.free() }
-}
 
 impl Sink for Wire {
     fn header(&mut self, put: impl FnOnce(&mut BytesMut)) {
@@ -30,14 +28,14 @@ impl Sink for Wire {
 
 impl Link for Wire {
     fn room(&self) -> Room {
-        room(&self.0.shell)
+        self.0.shell.accounts.room_of_sessions()
     }
 
     fn hold(&mut self, held: SessionMemory) {
         let Connection { shell, client, starved_at, must_wait, .. } = &*self.0;
-        // Starved writes count as incomplete. If they hold all memory, that ends their wait for each other.
-        client.keep(held.bytes, held.is_receiving || held.is_starved);
-        let before = starved_at.replace(held.is_starved.then(|| shell.accounts.free()));
+        client.keep(held.kept, held.is_receiving);
+        let before =
+            starved_at.replace(held.is_starved.then(|| shell.accounts.room_of_sessions().all.asked_bytes));
         if held.is_starved && before.is_none() {
             must_wait.notify_one();
         }
@@ -49,6 +47,10 @@ impl Link for Wire {
 
     fn is_congested(&self) -> bool {
         self.0.client.is_congested()
+    }
+
+    fn is_silent(&self) -> bool {
+        self.0.socket.silence() >= SILENT_AFTER
     }
 }
 

@@ -24,7 +24,7 @@ use quoin_service::admission::Permit;
 use quoin_transport::{Outbox, Queue, seldom};
 use quoin_types::Moment;
 use slab::Slab;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use tokio::time::timeout;
 use transmission::Session;
@@ -79,20 +79,28 @@ struct Answers {
     encoder: ReplyEncoder,
     /// The requests in flight, by tag.
     requests: RefCell<Slab<ReplyTo>>,
+    /// Whether the first byte of the next reply has been sent ahead.
+    has_begun: Cell<bool>,
 }
 
 impl FrontEnd for Answers {
     fn answer(&self, Tag(tag): Tag, reply: Result<Reply, Failure>, outbox: &Outbox<ClientSocket>, _: Moment) {
         let request = self.requests.borrow_mut().remove(tag);
-        outbox.with(|queue| request.answer(self.encoder, reply, &mut QueueSink(queue)));
+        outbox.with(|queue| request.answer(self.encoder, reply, &mut QueueSink(queue, &self.has_begun)));
     }
 }
 
-struct QueueSink<'a>(&'a mut Queue);
+/// The second field is [`Answers::has_begun`].
+struct QueueSink<'a>(&'a mut Queue, &'a Cell<bool>);
 
 impl Sink for QueueSink<'_> {
     fn header(&mut self, put: impl FnOnce(&mut BytesMut)) {
-        self.0.append(put);
+        if !self.1.take() {
+            return self.0.append(put);
+        }
+        let mut header = BytesMut::new();
+        put(&mut header);
+        self.0.push_payload(header.freeze().slice(1..));
     }
 
     fn data(&mut self, data: Bytes) {
@@ -157,7 +165,11 @@ async fn serve_session(
 ) -> Result<(), Ended> {
     let terms = Terms::nbd(&arriving, &export, &negotiated, rights.write_back);
     let transmission = Transmission::new(&export, negotiated, Limits::default());
-    let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
+    let answers = Rc::new(Answers {
+        encoder: transmission.replies(),
+        requests: RefCell::default(),
+        has_begun: Cell::new(false),
+    });
     let caller = Caller { socket: socket.clone(), pace: Pace::Socket, front_end: answers.clone() };
     let client = match exported {
         Exported::Freezer(volume) => return freezers::serve(shell, socket, volume).await,

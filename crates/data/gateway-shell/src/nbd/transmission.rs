@@ -1,16 +1,20 @@
 //! The transmission phase: receives a client's requests, and submits them in batches.
 
-use super::Answers;
+use super::{Answers, QueueSink};
 use crate::Shell;
 use crate::front_end::{Client, Ended, READ_BYTES, Tag};
 use crate::socket::ClientSocket;
-use bytes::BytesMut;
-use quoin_gateway::nbd;
-use quoin_nbd::{ProtocolError, Received, Transmission};
+use bytes::{BufMut, BytesMut};
+use quoin_gateway::nbd::{self, Sink};
+use quoin_nbd::{Operation, ProtocolError, Received, Transmission};
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
 use quoin_transport::seldom;
 use std::io;
 use std::pin::pin;
+use std::time::Duration;
+
+/// How often to look whether a client that waits has gone. Its socket has unread requests, so no event would say that.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The transmission phase of one client.
 pub(super) struct Session<'a> {
@@ -23,6 +27,8 @@ pub(super) struct Session<'a> {
     arriving: Option<Chunk>,
     /// Whether the input has grown for a very large write. An idle connection would keep that memory for good.
     has_grown: bool,
+    /// Whether nobody takes answers any more.
+    has_vanished: bool,
 }
 
 impl<'a> Session<'a> {
@@ -33,23 +39,57 @@ impl<'a> Session<'a> {
         transmission: Transmission,
         answers: &'a Answers,
     ) -> Self {
-        Self { shell, socket, client, transmission, answers, arriving: None, has_grown: false }
+        Self {
+            shell,
+            socket,
+            client,
+            transmission,
+            answers,
+            arriving: None,
+            has_grown: false,
+            has_vanished: false,
+        }
     }
 
     pub(super) async fn run(&mut self, input: &mut BytesMut) -> Result<(), Ended> {
-        let (shell, client) = (self.shell, self.client);
+        let shell = self.shell;
         let mut shutdown = pin!(seldom(shell.shutdown.cancelled()));
         loop {
             let leaving = self.take_requests(input)?;
             if leaving || shell.shutdown.is_cancelled() {
-                return client.leave().await;
+                return self.leave().await;
             }
             tokio::select! {
                 // The client may only have ended its writing side, and still wait for answers.
-                has_more = self.receive(input) => if !has_more? { return client.leave().await },
+                has_more = self.receive(input) => if !has_more? { return self.leave().await },
                 () = &mut shutdown => {}
             }
         }
+    }
+
+    /// Sends the last answers, unless the client has gone.
+    async fn leave(&self) -> Result<(), Ended> {
+        tokio::select! {
+            biased;
+            left = self.client.leave() => left,
+            () = self.vanished() => Ok(()),
+        }
+    }
+
+    /// Waits until a client that is owed an answer is known not to take it.
+    ///
+    /// Over TCP, a client that has closed its connection looks like one that has only ended its requests, until it is sent
+    /// something. So it gets the first byte of the next reply at once.
+    async fn vanished(&self) {
+        while !self.socket.has_hung_up() {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        let is_owed = !self.answers.requests.borrow().is_empty();
+        if is_owed && !self.answers.has_begun.replace(true) {
+            self.client.queue(|queue| queue.append(|out| out.put_u8(self.answers.encoder.first_byte())));
+            self.client.flush();
+        }
+        self.socket.hung_up().await;
     }
 
     /// Submits the complete requests in the input, as long as there is room for their answers. `true`: the client
@@ -61,12 +101,17 @@ impl<'a> Session<'a> {
                 && let Some(received) = self.next_request(input)?
             {
                 match received {
+                    Received::Request(request)
+                        if self.has_vanished && matches!(request.operation, Operation::Read { .. }) => {}
                     Received::Request(request) => {
                         let (operation, reply_to) = nbd::begin(request);
                         let tag = Tag(self.answers.requests.borrow_mut().insert(reply_to));
                         client.submit(core, tag, operation)?;
                     }
-                    Received::Answered(answered) => client.send(answered.reply),
+                    Received::Answered(answered) => client.queue(|queue| {
+                        QueueSink(queue, &self.answers.has_begun)
+                            .header(|out| out.put_slice(&answered.reply));
+                    }),
                     Received::Disconnect => return Ok(true),
                 }
             }
@@ -84,7 +129,15 @@ impl<'a> Session<'a> {
     /// Waits until a request can be taken, or more bytes have arrived. `false`: no more will come.
     async fn receive(&mut self, input: &mut BytesMut) -> io::Result<bool> {
         if !self.client.may_submit() {
-            self.client.room().await;
+            tokio::select! {
+                biased;
+                () = self.client.room() => {}
+                // Only reads are postponed. The changes behind them have arrived, and are still made.
+                () = self.vanished(), if self.client.has_postponed() => {
+                    self.client.drop_postponed();
+                    self.has_vanished = true;
+                }
+            }
             return Ok(true);
         }
         let missing = self.transmission.missing(input);

@@ -38,6 +38,8 @@ pub enum AttachFor {
     Login {
         /// The volume.
         volume: VolumeId,
+        /// Its name, as the managers have given it.
+        name: String,
         /// The other gateway loses the volume if it has it under this epoch.
         take_over: Option<Epoch>,
     },
@@ -83,7 +85,7 @@ impl Control {
             {
                 return None;
             }
-            AttachFor::Login { volume, take_over } => v1::AttachRequest {
+            AttachFor::Login { volume, take_over, .. } => v1::AttachRequest {
                 volume_id: volume.0,
                 redirects: true,
                 take_over_epoch: take_over.map(|epoch| epoch.0),

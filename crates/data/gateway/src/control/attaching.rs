@@ -21,8 +21,8 @@ pub struct Attaching {
 pub enum AttachStep {
     /// Call [`Attaching::ask`] on the shard that [may have the volume](crate::shards::Router::shard_for).
     Ask,
-    /// Wait for the process's lock on attaching (rule A4), and ask again.
-    Lock,
+    /// Wait for the process's lock on attaching the volume with this name (rule A4), and ask again.
+    Lock(String),
     /// Send this to the managers, and continue with [`Attaching::on_reply`].
     Call(Box<v1::AttachRequest>),
     /// It is another gateway's turn, or a rollback begins. Ask again as soon as the
@@ -38,7 +38,7 @@ pub enum AttachStep {
 }
 
 impl AttachStep {
-    /// Whether the holder of the lock keeps it for this step. A slow key service or shard must not hold up other volumes.
+    /// Whether the holder of the lock keeps it for this step. A slow key service or shard must not hold up other clients.
     pub fn keeps_lock(&self) -> bool {
         matches!(self, Self::Ask | Self::Call(_))
     }
@@ -60,7 +60,12 @@ impl Attaching {
         match control.attach_request(core, &self.client, &self.ciphers) {
             None => AttachStep::Done,
             Some(request) if has_lock => AttachStep::Call(Box::new(request)),
-            Some(_) => AttachStep::Lock,
+            Some(_) => AttachStep::Lock(match &self.client {
+                AttachFor::Export(name) | AttachFor::Login { name, .. } => name.clone(),
+                AttachFor::Turn(id) => {
+                    control.attached(*id).map(|volume| volume.name.clone()).unwrap_or_default()
+                }
+            }),
         }
     }
 

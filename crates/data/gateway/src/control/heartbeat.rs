@@ -138,7 +138,9 @@ impl Control {
         }
         state.sent_at = Some(now);
         let gone = if state.name == NameClaim::Granted { Vec::new() } else { self.gone() };
-        let mut request = v1::GatewayHeartbeatRequest { gone, key_results, ..self.introduce(core) };
+        let failed_redirects = self.failed_redirects(now);
+        let mut request =
+            v1::GatewayHeartbeatRequest { gone, key_results, failed_redirects, ..self.introduce(core) };
         self.add_attachments(&mut request, self.attachments(reports));
         Some(request)
     }
@@ -180,6 +182,11 @@ impl Control {
     ) -> Vec<v1::AttachmentReport> {
         self.has_news(core, reports, clients_of, now);
         self.attachments(reports)
+    }
+
+    /// The initiators that this shard sends to other gateways in vain. Each shard adds its own to a heartbeat.
+    pub fn failed_redirects(&self, now: Moment) -> Vec<v1::FailedRedirect> {
+        self.redirects.failed(now)
     }
 
     /// Adds the reports of a shard to a heartbeat.

@@ -8,7 +8,7 @@ use super::{Core, Output};
 use bytes::Bytes;
 use quoin_cipher::Cipher;
 use quoin_replication::reader::{self, Answer, Located, Location, Request, SnapshotRef};
-use quoin_replication::writer::Failure;
+use quoin_replication::writer::{Failure, Links};
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
 use quoin_types::collections::HashMap;
 use quoin_types::limits::VOLUME_BYTES_MAX;
@@ -145,7 +145,7 @@ impl Core {
             for output in outputs {
                 match output {
                     reader::Output::Connect(node, address) => self.connect_for_reader(node, address),
-                    reader::Output::Send(node, message) => self.links.push(node, message),
+                    reader::Output::Send(node, message) => self.links.send_data(node, message, now),
                     // Heartbeats notice a broken session. A slow disk is no reason to end one that volumes may need.
                     reader::Output::Disconnect(..) => {}
                     reader::Output::Locate(of) => self.outputs.push(Output::Locate(of)),

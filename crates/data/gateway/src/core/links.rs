@@ -2,12 +2,14 @@
 
 use super::Output;
 use super::memory::Account;
+use super::traffic::SharedLink;
 use bytes::Bytes;
-use quoin_replication::writer::{Credit, Links, TimedAnswer};
+use quoin_replication::flow::{Flow, Traffic};
+use quoin_replication::writer::{Credit, Links, TimedAnswer, Transfer};
 use quoin_replication::{Distance, Nearby};
 use quoin_types::collections::{HashMap, HashSet};
-use quoin_types::{Epoch, Moment, NodeId, ReplicaId, SegmentId, VolumeId};
-use quoin_wire::{DiskFault, Message, Positions, Read, ReadSnapshot};
+use quoin_types::{Epoch, InstanceId, Moment, NodeId, ReplicaId, SegmentId, VolumeId};
+use quoin_wire::{DiskFault, Heartbeat, Message, Positions, Read, ReadReply, ReadResult, ReadSnapshot};
 use std::time::Duration;
 
 /// How long it may take to connect to a node and to exchange hellos.
@@ -30,6 +32,10 @@ struct Link {
     used: u64,
     full: bool,
     last_message_at: Moment,
+    /// When the node last answered a read with data.
+    delivered_at: Moment,
+    /// `None` within this machine, and for a mover, whose answers wait for its repository.
+    network: Option<SharedLink>,
     cut: Option<&'static str>,
     /// The volumes that this session has opened, and so has had the grants of.
     opened: HashSet<VolumeId>,
@@ -46,6 +52,7 @@ impl Link {
 /// All links, and the messages queued on them.
 #[derive(Debug, Default)]
 pub(super) struct LinkTable {
+    instance: InstanceId,
     links: HashMap<NodeId, Link>,
     /// The managers' signed permission for the newest attachment of each volume (rule G1), with its epoch and revision.
     grants: HashMap<VolumeId, ((Epoch, u64), Bytes)>,
@@ -63,6 +70,10 @@ pub(super) struct LinkTable {
 }
 
 impl LinkTable {
+    pub(super) fn new(instance: InstanceId) -> Self {
+        Self { instance, ..Self::default() }
+    }
+
     pub(super) fn account(&mut self, volume: VolumeId) -> &mut Account {
         self.accounts.get_mut(&volume).expect("the volume is attached")
     }
@@ -114,6 +125,7 @@ impl LinkTable {
             local,
             disk_fault: link.disk_fault,
             last_message_at: now,
+            network: (!local && !node.is_mover()).then(|| SharedLink::new(now)),
             ..Link::default()
         };
     }
@@ -157,8 +169,51 @@ impl LinkTable {
             Message::ResyncReport(_) | Message::Damaged(_) => true,
             _ => false,
         };
-        if !is_unasked && let Some(link) = self.links.get_mut(&node) {
-            link.last_message_at = now;
+        let Some(link) = self.links.get_mut(&node).filter(|_| !is_unasked) else { return };
+        link.last_message_at = now;
+        let flow = link.network.as_mut().map(|network| &mut network.flow);
+        let read_bytes = match message {
+            Message::ReadReply(ReadReply { result: ReadResult::Data { data, .. }, .. })
+            | Message::ReadSnapshotReply(ReadReply { result: ReadResult::Data { data, .. }, .. }) => {
+                Some(data.len() as u64)
+            }
+            _ => None,
+        };
+        if read_bytes.is_some() {
+            link.delivered_at = now;
+        }
+        match (message, flow) {
+            (Message::HeartbeatReply(_), Some(flow)) => flow.on_probe_answered(now),
+            (Message::ReadReply(_), Some(flow)) => flow.on_read_answered(read_bytes),
+            (Message::ReadSnapshotReply(_), Some(flow)) => flow.on_snapshot_read(read_bytes.unwrap_or(0)),
+            _ => {}
+        }
+    }
+
+    /// O1: the next replica that may use the room on a node's link.
+    pub(super) fn next_turn(&mut self, node: NodeId) -> Option<ReplicaId> {
+        self.network(node)?.next_turn()
+    }
+
+    fn network(&mut self, node: NodeId) -> Option<&mut SharedLink> {
+        self.links.get_mut(&node)?.network.as_mut()
+    }
+
+    /// R2: asks for leases. Every heartbeat also measures the link.
+    pub(super) fn heartbeat(&mut self, node: NodeId, replicas: Vec<(ReplicaId, Epoch)>, now: Moment) {
+        if let Some(network) = self.network(node) {
+            network.flow.on_probe_sent(now);
+        }
+        self.push(
+            node,
+            Message::Heartbeat(Heartbeat { stamp: now.as_nanos(), instance: self.instance, replicas }),
+        );
+    }
+
+    /// O3: this thread has not run for a while, so answers may be waiting in its sockets.
+    pub(super) fn excuse_silence(&mut self, now: Moment) {
+        for link in self.links.values_mut() {
+            (link.last_message_at, link.delivered_at) = (now, now);
         }
     }
 
@@ -202,7 +257,16 @@ impl LinkTable {
             Message::Write(write) => write.without_zeros(),
             _ => None,
         };
-        self.queued.push(Output::Send(node, without_data.map_or(message, Message::WriteZeros)));
+        let message = without_data.map_or(message, Message::WriteZeros);
+        if let Some(SharedLink { flow, .. }) = &mut link.network {
+            match &message {
+                Message::Write(write) => flow.begin(Traffic::Writes, write.data.len() as u64),
+                Message::Read(read) => flow.begin(Traffic::Reads, read.length.into()),
+                Message::ReadSnapshot(read) => flow.begin_snapshot_read(read.length.into()),
+                _ => {}
+            }
+        }
+        self.queued.push(Output::Send(node, message));
     }
 
     pub(super) fn queued_count(&self) -> usize {
@@ -261,6 +325,26 @@ impl Links for LinkTable {
 
     fn send(&mut self, node: NodeId, message: Message) {
         self.push(node, message);
+    }
+
+    fn flow(&self, node: NodeId) -> Option<&Flow> {
+        Some(&self.links.get(&node)?.network.as_ref()?.flow)
+    }
+
+    fn admit(&mut self, node: NodeId, transfer: Transfer) -> bool {
+        self.network(node).is_none_or(|network| network.admit(transfer))
+    }
+
+    fn send_data(&mut self, node: NodeId, message: Message, now: Moment) {
+        let traffic = if matches!(message, Message::Write(_)) { Traffic::Writes } else { Traffic::Reads };
+        self.push(node, message);
+        if self.flow(node).is_some_and(|flow| flow.wants_probe(traffic)) {
+            self.heartbeat(node, Vec::new(), now);
+        }
+    }
+
+    fn delivered_at(&self, node: NodeId) -> Moment {
+        self.links.get(&node).map_or(Moment::ZERO, |link| link.delivered_at)
     }
 
     fn credit(&self, node: NodeId, extents: u64) -> Credit {

@@ -22,6 +22,7 @@ mod report;
 mod snapshots;
 mod sources;
 mod status;
+mod traffic;
 mod turns;
 mod view;
 mod volume;
@@ -51,11 +52,12 @@ use quoin_api::v1::Measured;
 use quoin_cipher::Cipher;
 use quoin_nbd::freeze::Order;
 use quoin_replication::Timing;
+use quoin_replication::flow::Traffic;
 use quoin_replication::reader::Reader;
-use quoin_replication::writer::{Failure, Segment};
+use quoin_replication::writer::{Failure, Links, Segment};
 use quoin_types::collections::HashMap;
 use quoin_types::{Epoch, InstanceId, IoLimits, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, WrappedKey};
-use quoin_wire::{ChangesReply, DiskFault, Heartbeat, Message};
+use quoin_wire::{ChangesReply, DiskFault, Message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use turns::SharedVolume;
@@ -149,7 +151,7 @@ impl Core {
             in_flight_bytes_max: usize::MAX,
             budget: Budget::default(),
             former_totals: Measured::default(),
-            links: LinkTable::default(),
+            links: LinkTable::new(instance),
             buffers: Buffers::default(),
             volumes: HashMap::default(),
             shared: HashMap::default(),
@@ -325,6 +327,7 @@ impl Core {
         self.busy = true;
         self.links.session_up(node, local, now);
         self.reader.on_session_up(node, local, now);
+        self.set_window_of_reader(node);
         self.collect_reader(now);
         for id in self.volume_ids() {
             if let Some(volume) = self.volumes.get_mut(&id) {
@@ -369,6 +372,7 @@ impl Core {
                 self.with_segment(reply.replica, now, |segment, links| {
                     segment.on_read_reply(reply, now, links);
                 });
+                self.link_moved(node, now);
             }
             Message::BlockStatusReply(reply) => {
                 self.with_segment(reply.replica, now, |segment, links| {
@@ -385,6 +389,8 @@ impl Core {
                         });
                     }
                 }
+                self.set_window_of_reader(node);
+                self.link_moved(node, now);
             }
             Message::OpenReply(reply) => {
                 self.busy = true;
@@ -518,6 +524,9 @@ impl Core {
 
     /// Lets time pass.
     pub fn tick(&mut self, now: Moment) {
+        if now.since(self.heartbeat_at) > self.timing.heartbeat {
+            self.links.excuse_silence(now);
+        }
         if now >= self.heartbeat_at {
             self.calm =
                 !std::mem::take(&mut self.had_requests) && self.volumes.values().all(Volume::is_whole);
@@ -614,7 +623,7 @@ impl Core {
         }
         for node in self.links.up() {
             self.links.check_silence(node, now);
-            self.request_leases(node, wanted.remove(&node).unwrap_or_default(), now);
+            self.links.heartbeat(node, wanted.remove(&node).unwrap_or_default(), now);
         }
     }
 
@@ -624,12 +633,20 @@ impl Core {
             let all = self.volumes.get(&id).into_iter().flat_map(Volume::leases_wanted);
             wanted.entry(node).or_default().extend(all.filter(|(at, _)| *at == node).map(|(_, lease)| lease));
         }
-        wanted.into_iter().for_each(|(node, replicas)| self.request_leases(node, replicas, now));
+        wanted.into_iter().for_each(|(node, replicas)| self.links.heartbeat(node, replicas, now));
     }
 
-    fn request_leases(&mut self, node: NodeId, replicas: Vec<(ReplicaId, Epoch)>, now: Moment) {
-        let heartbeat = Heartbeat { stamp: now.as_nanos(), instance: self.instance, replicas };
-        self.links.push(node, Message::Heartbeat(heartbeat));
+    /// O1: a node has answered, so its link may have room.
+    fn link_moved(&mut self, node: NodeId, now: Moment) {
+        while let Some(replica) = self.links.next_turn(node) {
+            self.with_segment(replica, now, |segment, links| segment.on_credit(node, now, links));
+        }
+    }
+
+    fn set_window_of_reader(&mut self, node: NodeId) {
+        if let Some(flow) = self.links.flow(node) {
+            self.reader.set_window(node, flow.window_bytes(Traffic::Reads));
+        }
     }
 
     /// Forgets the nodes that are out of reach and not needed. They may have left the cluster for good.

@@ -22,6 +22,11 @@ pub trait Link: Sink {
     fn is_congested(&self) -> bool {
         false
     }
+
+    /// Whether the initiator's machine has stopped answering, although the connection has not timed out yet.
+    fn is_silent(&self) -> bool {
+        false
+    }
 }
 
 impl Link for BytesMut {}
@@ -33,21 +38,54 @@ pub struct Room {
     pub commands: usize,
     /// The most bytes for one client.
     pub share_bytes: usize,
-    /// What is left of the memory for all clients.
-    pub free_bytes: usize,
+    /// The size of each of the two pools that all sessions share: for data that comes unasked, and for the rest.
+    pub pool_bytes: usize,
+    /// What they have of those.
+    pub all: Kept,
 }
 
 impl Room {
     /// No limits.
     pub const UNLIMITED: Self =
-        Self { commands: usize::MAX, share_bytes: usize::MAX, free_bytes: usize::MAX };
+        Self { commands: usize::MAX, share_bytes: usize::MAX, pool_bytes: usize::MAX, all: Kept::NOTHING };
 }
 
-/// The data of a session's commands, from its arrival, or the request for it, until their end.
+/// The memory for the data of commands.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Kept {
+    /// For those that may still arrive.
+    pub reserved_bytes: usize,
+    /// What has come with those that have.
+    pub unasked_bytes: usize,
+    /// For large writes, from the request for their data on.
+    pub asked_bytes: usize,
+}
+
+impl Kept {
+    /// No memory.
+    pub const NOTHING: Self = Self { reserved_bytes: 0, unasked_bytes: 0, asked_bytes: 0 };
+
+    /// A sum after one of its parts has changed.
+    #[must_use]
+    pub fn with_part_changed(self, before: Self, after: Self) -> Self {
+        Self {
+            reserved_bytes: self.reserved_bytes - before.reserved_bytes + after.reserved_bytes,
+            unasked_bytes: self.unasked_bytes - before.unasked_bytes + after.unasked_bytes,
+            asked_bytes: self.asked_bytes - before.asked_bytes + after.asked_bytes,
+        }
+    }
+
+    /// What is really in use.
+    pub fn data_bytes(self) -> usize {
+        self.unasked_bytes + self.asked_bytes
+    }
+}
+
+/// The memory of one session.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SessionMemory {
     /// How much it is.
-    pub bytes: usize,
+    pub kept: Kept,
     /// Whether the initiator owes some of it.
     pub is_receiving: bool,
     /// Whether a write waits for more [`Link::room`].

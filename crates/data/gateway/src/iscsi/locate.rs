@@ -10,7 +10,7 @@ use crate::access::{Grant, Rules};
 use crate::control::{AttachFor, Control, OpenError, OpenErrorKind};
 use crate::core::Core;
 use quoin_api::v1;
-use quoin_types::{Backoff, Moment, VolumeId, mark};
+use quoin_types::{Backoff, Epoch, Moment, VolumeId, mark};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -102,7 +102,8 @@ pub struct Locator {
     retry: Backoff,
     /// Why the last attempt failed.
     obstacle: Option<String>,
-    /// What the rules allow in this attempt.
+    /// The volume's name, and what the rules allow, in this attempt.
+    name: String,
     grant: Option<Grant>,
     /// The gateway that this attempt found to have the volume, and its portal for this initiator.
     elsewhere: Option<(v1::Redirect, String)>,
@@ -137,7 +138,15 @@ impl From<OpenError> for Obstacle {
 impl Locator {
     /// Starts with a login that names a target.
     pub fn new(applicant: Applicant, local_address: Option<SocketAddr>) -> Self {
-        Self { applicant, local_address, retry: RETRY, obstacle: None, grant: None, elsewhere: None }
+        Self {
+            applicant,
+            local_address,
+            retry: RETRY,
+            obstacle: None,
+            name: String::new(),
+            grant: None,
+            elsewhere: None,
+        }
     }
 
     /// The volume that the login asks for, if its target's name can be resolved.
@@ -195,9 +204,7 @@ impl Locator {
             }
             Event::LookedUp(name) => self.authorize(volume, &name?, cx),
             Event::Announced { refused: true } => Err(LEAVING.into()),
-            Event::Announced { refused: false } => {
-                Ok(Step::Attach(AttachFor::Login { volume, take_over: None }))
-            }
+            Event::Announced { refused: false } => Ok(self.attach(volume, None)),
             Event::Attached(result) => match (result?, self.elsewhere.take()) {
                 (None, None) => self.admit(volume, cx),
                 (None, Some((former, _))) => {
@@ -220,6 +227,7 @@ impl Locator {
         cx: &Context<'_, L>,
     ) -> Result<Step, Obstacle> {
         let target = cx.target.as_deref();
+        name.clone_into(&mut self.name);
         self.grant = Some(self.applicant.grant(cx.rules, name)?);
         self.applicant.check_new(|port, tsih| target.is_some_and(|target| target.has_session(port, tsih)))?;
         let is_idle = !cx.has_nbd_clients && target.is_none_or(|target| target.usage(cx.now).clients == 0);
@@ -228,8 +236,12 @@ impl Locator {
             Some(attached) if is_idle && cx.core.last_turn(volume).is_none() => {
                 Step::Announce(v1::AnnounceLoginRequest { volume: volume.0, epoch: attached.epoch.0 })
             }
-            _ => Step::Attach(AttachFor::Login { volume, take_over: None }),
+            _ => self.attach(volume, None),
         })
+    }
+
+    fn attach(&self, volume: VolumeId, take_over: Option<Epoch>) -> Step {
+        Step::Attach(AttachFor::Login { volume, name: self.name.clone(), take_over })
     }
 
     fn admit<L: Link>(&self, volume: VolumeId, cx: &mut Context<'_, L>) -> Result<Step, Obstacle> {
@@ -276,7 +288,7 @@ impl Locator {
         match cx.control.redirects.decide(&self.applicant.caller.initiator, volume, &owner, cx.now) {
             Verdict::Redirect => Ok(Step::Done(Outcome::Redirect(portal.clone()))),
             Verdict::Wait => Err(has_volume(redirect, "but seems unreachable")),
-            Verdict::TakeOver => Ok(Step::Attach(AttachFor::Login { volume, take_over: Some(owner.epoch) })),
+            Verdict::TakeOver => Ok(self.attach(volume, Some(owner.epoch))),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! target's business.
 
 use super::action::{Action, Ending, Probe, SessionId, TaskId};
-use super::link::{Link, SessionMemory};
+use super::link::{Kept, Link, SessionMemory};
 use super::target::Common;
 use super::tasks::{Stage, Task, Tasks};
 use super::translate;
@@ -51,8 +51,7 @@ impl<L: Link> Member<L> {
     }
 
     pub(super) fn on_command(&mut self, command: Command, common: &mut Common<L>) {
-        self.window.used(self.session.tasks());
-        let task = Task { id: common.next_task(), command, data_bytes: 0 };
+        let task = Task { id: common.next_task(), command, data_bytes: 0, is_large: false };
         if self.may_begin(&task, common) {
             self.begin(task, common);
         } else {
@@ -88,10 +87,13 @@ impl<L: Link> Member<L> {
                 _ => self.begin(task, common),
             }
         }
-        let held = self.held();
+        let mut held = self.held();
         self.link.hold(held);
-        let commands = self.window.commands(self.link.room(), held.bytes);
-        self.session.set_window(commands, &mut self.link);
+        let room = self.link.room();
+        self.session.set_places(self.window.places(room, held.kept, self.session.tasks() == 0));
+        held.kept.reserved_bytes = self.window.reserved_bytes(self.session.places());
+        self.link.hold(held);
+        self.session.set_window(Window::commands(room), &mut self.link);
     }
 
     /// Ends commands without an answer. Returns whether there were any.
@@ -202,11 +204,11 @@ impl<L: Link> Member<L> {
     }
 
     fn may_solicit(&self, bytes: u32) -> bool {
-        let is_alone = self.tasks.iter().all(|(task, _)| self.window.covers(task.data_bytes));
-        window::may_solicit(self.link.room(), self.held().bytes, bytes as usize, is_alone)
+        window::may_solicit(self.link.room(), self.tasks.totals().large_bytes, bytes as usize)
     }
 
     fn solicit(&mut self, task: Task, bytes: u32, then: Awaited, common: &mut Common<L>) {
+        let task = Task { is_large: !self.window.covers(bytes as usize), ..task };
         let buffer = self.link.buffer(bytes as usize);
         match self.session.receive(task.command.task, bytes, buffer, &mut self.link) {
             Some(data) => self.received(task, then, data, common),
@@ -224,7 +226,11 @@ impl<L: Link> Member<L> {
 
     fn held(&self) -> SessionMemory {
         let totals = self.tasks.totals();
-        let bytes = totals.data_bytes + self.session.held_bytes();
-        SessionMemory { bytes, is_receiving: totals.receiving > 0, is_starved: totals.starved > 0 }
+        let kept = Kept {
+            reserved_bytes: self.window.reserved_bytes(self.session.places()),
+            unasked_bytes: totals.small_bytes + self.session.held_bytes(),
+            asked_bytes: totals.large_bytes,
+        };
+        SessionMemory { kept, is_receiving: totals.receiving > 0, is_starved: totals.starved > 0 }
     }
 }

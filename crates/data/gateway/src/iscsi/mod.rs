@@ -17,9 +17,9 @@ mod usage;
 mod window;
 
 pub use action::{Action, Commit, Ending, Probe, SessionId, TaskId};
-pub use link::{Link, Room, SessionMemory};
+pub use link::{Kept, Link, Room, SessionMemory};
 pub use member::Entry;
 pub use redirect::{Owner, Redirects, Verdict, nearest};
 pub use target::Target;
 pub(crate) use usage::ARRIVAL;
-pub use window::first_window;
+pub use window::FIRST_WINDOW;

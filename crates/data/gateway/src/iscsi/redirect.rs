@@ -2,7 +2,8 @@
 //!
 //! The initiator is sent there. If it is back soon, and the owner has seen no login since, it cannot reach the owner.
 //! Then this gateway takes the volume over, unless others use it there: the volume would bounce between them. Nobody
-//! is sent to an owner that seems gone, because each failed attempt makes an initiator wait longer.
+//! is sent to an owner that seems gone, or that reports that it has lost this initiator and all others, because each
+//! failed attempt makes an initiator wait longer.
 
 use quoin_api::v1;
 use quoin_types::{Epoch, IscsiUsage, Moment, VolumeId};
@@ -11,8 +12,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// How long a redirect is remembered.
-const REMEMBER: Duration = Duration::from_secs(10);
+/// How long a redirect is remembered. An initiator comes back only when its login has timed out, after 15 to 30 s.
+const REMEMBER: Duration = Duration::from_secs(60);
+/// How long a volume is not taken over again.
+const TAKEN_FOR: Duration = Duration::from_secs(10);
+/// The most failed redirects that are reported.
+const REPORTED_MAX: usize = 16;
 /// How long an initiator may take to log in at the owner, and the owner to report that. A login that comes sooner may
 /// be for a second session.
 const ARRIVAL_MAX: Duration = Duration::from_secs(1);
@@ -73,7 +78,7 @@ impl Redirects {
     /// Decides about an authenticated login.
     pub fn decide(&mut self, initiator: &str, volume: VolumeId, owner: &Owner, now: Moment) -> Verdict {
         self.sent.retain(|_, sent| now < sent.at + REMEMBER);
-        self.taken.retain(|_, at| now < *at + REMEMBER);
+        self.taken.retain(|_, at| now < *at + TAKEN_FOR);
         let key = (volume, initiator.to_owned());
         let progress = (owner.epoch, owner.usage.as_ref().map(|usage| usage.logins));
         let failed = self.sent.get(&key).filter(|sent| sent.progress == progress);
@@ -81,10 +86,13 @@ impl Redirects {
         let is_second_chance = owner.usage.is_none() && failed.is_some_and(|sent| !sent.is_repeated);
         let is_repeated = failed.is_some();
         let failed_for = failed.filter(|_| !is_second_chance).map(|sent| now.since(sent.at));
+        let usage = owner.usage.as_ref();
         let is_alone =
-            owner.usage.as_ref().is_none_or(|usage| usage.sole_initiator.as_deref() == Some(initiator));
+            usage.is_none_or(|usage| usage.is_cut_off || usage.sole_initiator.as_deref() == Some(initiator));
+        let is_lost =
+            usage.is_some_and(|usage| usage.is_cut_off && usage.silent.iter().any(|name| name == initiator));
         let may_take = is_alone && !self.taken.contains_key(&volume);
-        if may_take && (owner.seems_gone || failed_for.is_some_and(|time| time >= ARRIVAL_MAX)) {
+        if may_take && (owner.seems_gone || is_lost || failed_for.is_some_and(|time| time >= ARRIVAL_MAX)) {
             self.sent.remove(&key);
             self.taken.insert(volume, now);
             return Verdict::TakeOver;
@@ -98,6 +106,20 @@ impl Redirects {
         }
         self.sent.insert(key, Sent { at: now, progress, is_repeated });
         if owner.seems_gone && failed_for.is_none() { Verdict::Wait } else { Verdict::Redirect }
+    }
+
+    /// The initiators that keep coming back, for the status.
+    pub fn failed(&self, now: Moment) -> Vec<v1::FailedRedirect> {
+        let failed = self.sent.iter().filter(|(_, sent)| sent.is_repeated && now < sent.at + REMEMBER);
+        let failed = failed.filter_map(|((volume, initiator), Sent { progress: (epoch, logins), .. })| {
+            Some(v1::FailedRedirect {
+                volume: volume.0,
+                initiator: initiator.clone(),
+                epoch: epoch.0,
+                logins: (*logins)?,
+            })
+        });
+        failed.take(REPORTED_MAX).collect()
     }
 }
 

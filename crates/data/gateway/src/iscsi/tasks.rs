@@ -12,6 +12,8 @@ pub(super) struct Task {
     pub(super) command: Command,
     /// The memory that it was given for its data.
     pub(super) data_bytes: usize,
+    /// Whether that is more than its place in the window stood for.
+    pub(super) is_large: bool,
 }
 
 /// What a command waits for.
@@ -34,7 +36,8 @@ pub(super) enum Stage {
 /// Sums over all tasks, so that the usual command need not check the others.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Totals {
-    pub(super) data_bytes: usize,
+    pub(super) small_bytes: usize,
+    pub(super) large_bytes: usize,
     pub(super) dormant: usize,
     pub(super) starved: usize,
     pub(super) receiving: usize,
@@ -56,7 +59,7 @@ impl Task {
 
 impl Totals {
     fn count(&mut self, task: &Task, stage: &Stage, change: impl Fn(&mut usize, usize)) {
-        change(&mut self.data_bytes, task.data_bytes);
+        change(if task.is_large { &mut self.large_bytes } else { &mut self.small_bytes }, task.data_bytes);
         change(&mut self.barriers, task.is_barrier().into());
         match stage {
             Stage::Dormant => change(&mut self.dormant, 1),

@@ -1,41 +1,49 @@
 //! Backpressure. A session's socket is always read, because a NOP-Out behind unread data would end the session. So
 //! memory is bounded by the command window, which limits unsolicited data, and by when R2Ts ask for the rest.
+//!
+//! A place in the window cannot be taken back, so each has memory reserved for a whole first burst. A session gets only
+//! a few places at a time, and more as its commands arrive and show what they really need. So idle ones reserve little.
+//!
+//! The two kinds of data have a pool each. Otherwise first bursts could fill the memory that their own rests wait for.
 
-use super::link::Room;
-use quoin_iscsi::FIRST_BURST_BYTES_MAX;
+use super::link::{Kept, Room};
 
-/// A window that was given cannot be taken back, so it is small until the initiator uses it up.
-const COMMANDS_AT_FIRST: usize = 32;
+/// How many commands a login allows, before its session has any memory.
+pub const FIRST_WINDOW: u32 = 1;
 const COMMANDS_MAX: usize = 128;
-
-/// How many commands a login allows.
-pub fn first_window(room: Room) -> u32 {
-    Window::new(FIRST_BURST_BYTES_MAX).commands(room, 0)
-}
+const PLACES_MAX: usize = 32;
+/// A session's places take at most the free memory divided by this.
+const SMALL_PART: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Window {
     /// How much data may come with each command.
     first_burst_bytes: usize,
-    wanted: usize,
 }
 
 impl Window {
     pub(super) fn new(first_burst_bytes: u32) -> Self {
-        Self { first_burst_bytes: first_burst_bytes.max(1) as usize, wanted: COMMANDS_AT_FIRST }
+        Self { first_burst_bytes: first_burst_bytes.max(1) as usize }
     }
 
-    /// This many commands are in flight.
-    pub(super) fn used(&mut self, commands: usize) {
-        if commands >= self.wanted {
-            self.wanted = (self.wanted * 2).min(COMMANDS_MAX);
-        }
+    /// How many commands may be in flight.
+    pub(super) fn commands(room: Room) -> u32 {
+        room.commands.clamp(1, COMMANDS_MAX) as u32
     }
 
-    /// How many commands may be in flight. Never 0, so that every session makes progress.
-    pub(super) fn commands(&self, room: Room, held_bytes: usize) -> u32 {
-        let fitting = allowance(room, held_bytes) / self.first_burst_bytes;
-        fitting.min(room.commands).clamp(1, self.wanted) as u32
+    /// How many more commands may arrive. A session without any may always send one, so that each makes progress.
+    pub(super) fn places(&self, room: Room, own: Kept, is_idle: bool) -> u32 {
+        let of_others = (room.all.reserved_bytes + room.all.unasked_bytes)
+            .saturating_sub(own.reserved_bytes + own.unasked_bytes);
+        let free_bytes = room.pool_bytes.saturating_sub(of_others);
+        let fitting = allowance(room, free_bytes).saturating_sub(own.unasked_bytes) / self.first_burst_bytes;
+        let at_once = (free_bytes / SMALL_PART / self.first_burst_bytes).clamp(1, PLACES_MAX);
+        fitting.min(at_once).max(is_idle.into()) as u32
+    }
+
+    /// The memory for so many places.
+    pub(super) fn reserved_bytes(&self, places: u32) -> usize {
+        places as usize * self.first_burst_bytes
     }
 
     /// Whether a command's place in the window stands for this much data.
@@ -44,12 +52,16 @@ impl Window {
     }
 }
 
-/// Whether to ask for the data of a large write. One that `is_alone` in its session may exceed the share.
-pub(super) fn may_solicit(room: Room, held_bytes: usize, bytes: usize, is_alone: bool) -> bool {
-    held_bytes + bytes <= allowance(room, held_bytes) || is_alone && bytes <= room.free_bytes / 2
+/// Whether to ask for the data of a large write. One that is alone in its session may exceed the share, and no write is
+/// too large for an empty pool.
+pub(super) fn may_solicit(room: Room, own_bytes: usize, bytes: usize) -> bool {
+    let of_others = room.all.asked_bytes.saturating_sub(own_bytes);
+    let free_bytes = room.pool_bytes.saturating_sub(of_others);
+    own_bytes + bytes <= allowance(room, free_bytes)
+        || own_bytes == 0 && (of_others == 0 || bytes <= free_bytes / 2)
 }
 
 /// No session gets more than half of what the others leave, so there is always some for the next one.
-fn allowance(room: Room, held_bytes: usize) -> usize {
-    room.share_bytes.min(room.free_bytes.saturating_add(held_bytes) / 2)
+fn allowance(room: Room, free_bytes: usize) -> usize {
+    room.share_bytes.min(free_bytes / 2)
 }

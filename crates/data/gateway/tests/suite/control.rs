@@ -50,7 +50,8 @@ impl Gateway {
     /// The same for an iSCSI login, which has not taken its next step yet.
     pub(crate) fn attach_for_login(&mut self) {
         let Self { core, control } = self;
-        let attaching = Attaching::new(AttachFor::Login { volume: VOLUME, take_over: None }, None);
+        let attaching =
+            Attaching::new(AttachFor::Login { volume: VOLUME, name: "volume".into(), take_over: None }, None);
         let (mut connections, reply) = (Connections::<Client>::default(), Self::grant(GONE));
         assert_eq!(attaching.start(control, core, &mut connections, reply, Moment::ZERO), Ok(None));
     }

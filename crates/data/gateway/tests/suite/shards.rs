@@ -72,8 +72,10 @@ fn a_name_leads_to_the_newest_volume_that_is_attached_under_it() {
     attach(&mut router, 1, 1);
     let again = v1::Volume { name: "v1".into(), ..volume(2, 1, false) };
     router.place(&v1::AttachReply { volume: Some(again), ..Default::default() }, |_| true);
-    let (export, login) =
-        (AttachFor::Export("v1".into()), AttachFor::Login { volume: VolumeId(2), take_over: None });
+    let (export, login) = (
+        AttachFor::Export("v1".into()),
+        AttachFor::Login { volume: VolumeId(2), name: "v1".into(), take_over: None },
+    );
     assert_eq!([&export, &login].map(|client| router.shard_for(client).0), [1, 1]);
     show(&mut router, 2, &[volume(1, 1, false)]);
     assert_eq!([&export, &login].map(|client| router.shard_for(client).0), [0, 1]);

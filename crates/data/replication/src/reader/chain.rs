@@ -6,9 +6,9 @@ use super::origins::{Origin, Origins};
 use super::piece::{Content, Piece, bytes_of};
 use super::{Answer, Request};
 use bytes::Bytes;
+use quoin_types::BLOCK_BYTES;
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
 use quoin_types::limits::{BLOCK_RUNS_MAX, READ_BYTES_MAX, SEGMENT_BYTES_MAX, WRITE_BYTES_MAX};
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
 use quoin_wire::{Point, Since};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -131,14 +131,12 @@ impl Chain {
         }
     }
 
-    /// Fetches the data of a piece again, one extent at a time.
-    pub(super) fn divide(&self, part: Part, progress: &mut Progress) {
-        let mut start = part.start;
-        while start < part.end {
-            let end = (start + 1).next_multiple_of(EXTENT_BYTES).min(part.end);
-            progress.needs.push(self.data(Part { start, end, ..part }));
-            start = end;
-        }
+    /// The data of a part in pieces that end at multiples of this size.
+    pub(super) fn divide(&self, part: Part, bytes: u64) -> impl Iterator<Item = (Part, Piece)> {
+        (part.start / bytes..part.end.div_ceil(bytes)).map(move |index| {
+            let (start, end) = (part.start.max(index * bytes), part.end.min((index + 1) * bytes));
+            self.data(Part { start, end, ..part })
+        })
     }
 
     /// Finds out where these bytes of a level are, as far as that is known without asking.

@@ -8,6 +8,7 @@ use crate::timing::Timing;
 use crate::writer::Failure;
 use crate::{Distance, Nearby};
 use quoin_types::collections::HashMap;
+use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{Moment, NodeId, ReplicaId, mark};
 use quoin_wire::Message;
 use std::collections::{BTreeMap, VecDeque};
@@ -143,6 +144,16 @@ impl<P: Copy> Fetcher<P> {
     pub(super) fn set_nearby(&mut self, nearby: Nearby) {
         self.links.iter_mut().for_each(|(node, link)| link.set_distance(*node, &nearby));
         self.nearby = nearby;
+    }
+
+    pub(super) fn set_window(&mut self, node: NodeId, bytes: u64) {
+        self.links.entry(node).and_modify(|link| link.set_window(bytes));
+    }
+
+    /// O1: the size into which to cut data that these copies have, for the best of the nearest links.
+    pub(super) fn piece_bytes(&self, holders: &[Holder]) -> u64 {
+        let links = holders.iter().filter_map(|holder| self.links.get(&holder.node));
+        links.map(Link::piece_bytes).max().map_or(READ_BYTES_MAX, |(_, bytes)| bytes)
     }
 
     /// A node has a new session, or with `None`, none that is of use. What it was asked before is never answered.

@@ -1,9 +1,11 @@
 //! The reader's session with one storage node: what waits to be sent, what is unanswered, and whether the node is late.
 
+use crate::flow::piece_of;
 use crate::timing::Timing;
 use crate::{Distance, Nearby};
 use quoin_types::{EXTENT_BYTES, Moment, NodeId, ReplicaId};
 use quoin_wire::READER_BYTES_MAX;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -57,6 +59,8 @@ pub(super) struct Link {
     /// more, because the node counts it, too.
     sent: BTreeMap<u64, (Attempt, Moment)>,
     sent_bytes: u64,
+    /// O1: how much of that the network takes at once.
+    window_bytes: u64,
     latency: Duration,
     answered_at: Moment,
 }
@@ -75,6 +79,7 @@ impl Link {
             queued_bytes: 0,
             sent: BTreeMap::new(),
             sent_bytes: 0,
+            window_bytes: READER_BYTES_MAX,
             latency: Duration::ZERO,
             answered_at: now,
         }
@@ -87,6 +92,15 @@ impl Link {
 
     pub(super) fn set_distance(&mut self, node: NodeId, nearby: &Nearby) {
         self.distance = nearby.distance(node, self.local);
+    }
+
+    pub(super) fn set_window(&mut self, bytes: u64) {
+        self.window_bytes = bytes.min(READER_BYTES_MAX);
+    }
+
+    /// The size of the pieces that suit it, after what ranks it among other links for that.
+    pub(super) fn piece_bytes(&self) -> (Reverse<Distance>, u64) {
+        (Reverse(self.distance), piece_of(self.window_bytes))
     }
 
     /// How far away it is, unless it needs help. It is tried again after a while, to see whether it has recovered.
@@ -127,7 +141,8 @@ impl Link {
         let sent_bytes = self.sent_bytes - self.background_sent_bytes;
         let overtakes = !self.small.is_empty() && self.overtaken_bytes < OVERTAKEN_BYTES_MAX;
         let queue = if overtakes || self.large.is_empty() { &mut self.small } else { &mut self.large };
-        let attempt = queue.pop_front_if(|next| sent_bytes + next.bytes <= READER_BYTES_MAX)?;
+        let attempt =
+            queue.pop_front_if(|next| sent_bytes == 0 || sent_bytes + next.bytes <= self.window_bytes)?;
         self.overtaken_bytes =
             if overtakes && !self.large.is_empty() { self.overtaken_bytes + attempt.bytes } else { 0 };
         Some(attempt)

@@ -26,9 +26,9 @@ use fetcher::{Event, Fetcher};
 use link::Link;
 use quoin_types::block::BlockRun;
 use quoin_types::collections::HashMap;
-use quoin_types::{BLOCK_BYTES, Moment, NodeId, SnapshotId};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Moment, NodeId, SnapshotId};
 use quoin_wire::{Message, Point};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -306,6 +306,11 @@ impl<T> Reader<T> {
         self.take_events(now);
     }
 
+    /// O1: asks a node for no more than this at once, in the present session.
+    pub fn set_window(&mut self, node: NodeId, bytes: u64) {
+        self.fetcher.set_window(node, bytes);
+    }
+
     /// The session with a storage node has ended.
     pub fn on_session_down(&mut self, node: NodeId, now: Moment) {
         self.fetcher.set_link(node, None, now);
@@ -388,9 +393,15 @@ impl<T> Reader<T> {
             return;
         };
         step(chain, job.request, &mut job.progress);
-        for (part, mut piece) in job.progress.needs.drain(..) {
-            piece.is_background = job.is_background;
+        let mut needs = VecDeque::from(std::mem::take(&mut job.progress.needs));
+        while let Some((part, mut piece)) = needs.pop_front() {
             let holders = chain.location.levels[part.level].holders(part.start);
+            let piece_bytes = self.fetcher.piece_bytes(holders);
+            if piece.since.is_none() && piece.length > piece_bytes {
+                needs.extend(chain.divide(part, piece_bytes));
+                continue;
+            }
+            piece.is_background = job.is_background;
             self.fetcher.fetch(Purpose { of: job.of, job: id, part }, piece, holders, now);
         }
         if let Some(answer) = job.progress.answer(job.request) {
@@ -434,7 +445,9 @@ impl<T> Reader<T> {
                     });
                 }
                 Event::Divide(Purpose { job, part, .. }) => {
-                    self.step(job, now, |chain, _, progress| chain.divide(part, progress));
+                    self.step(job, now, |chain, _, progress| {
+                        progress.needs.extend(chain.divide(part, EXTENT_BYTES))
+                    });
                 }
                 Event::Failed(purpose, failure) => self.fail(failure, |id, _| id == purpose.job),
                 Event::Doubt(Purpose { of, .. }) => {

@@ -275,7 +275,7 @@ impl Segment {
     pub(super) fn tick_voters(&mut self, now: Moment, links: &mut dyn Links) {
         let limit = self.config.timing.unanswered_max;
         for index in 0..self.voters.len() {
-            let is_late = self.is_late(index, now);
+            let is_late = self.is_late(index, now, links);
             let voter = &self.voters[index];
             match voter.stage() {
                 _ if is_late => {

@@ -1,7 +1,7 @@
 //! Which voter a read goes to, and when a second one is asked. This is only about speed: [`super::read`] decides which
 //! voters are candidates (rule R0), and any of them gives a correct answer.
 
-use super::{Segment, Voter};
+use super::{Links, Segment, Voter};
 use crate::{Distance, Timing};
 use quoin_types::{Moment, ReplicaId, mark};
 use quoin_wire::NodeTimes;
@@ -138,11 +138,18 @@ impl Segment {
 
     /// Whether to ask a second voter for a read. If the first keeps delivering and the others are no faster, the read
     /// only waits in a queue, and asking twice would make all queues longer.
-    pub(super) fn is_read_late(&self, asked: ReplicaId, sent_at: Moment, now: Moment) -> bool {
+    pub(super) fn is_read_late(
+        &self,
+        asked: ReplicaId,
+        sent_at: Moment,
+        now: Moment,
+        links: &dyn Links,
+    ) -> bool {
         let (timing, waited) = (self.config.timing, now.since(sent_at));
         let Some(voter) = self.voter(asked).map(|index| &self.voters[index]) else { return true };
         let patience = (voter.latency * MUCH_SLOWER).clamp(timing.hedge_min, timing.hedge_max);
-        if waited < patience {
+        let queue_time = links.flow(voter.config.node).map_or(Duration::ZERO, |flow| flow.queue_time(now));
+        if waited < patience + queue_time {
             return false;
         }
         let others = self.voters.iter().filter(|other| other.config.replica != asked);

@@ -19,6 +19,7 @@ mod invariants;
 mod lateness;
 mod log;
 mod memory;
+mod pace;
 mod progress;
 mod reached;
 mod read;
@@ -36,6 +37,7 @@ pub use status::{VoterHealth, VoterStatus};
 pub use voter::VoterConfig;
 
 use crate::Distance;
+use crate::flow::{Flow, Traffic};
 use crate::timing::Timing;
 use attach::Base;
 use bytes::Bytes;
@@ -152,6 +154,22 @@ pub trait Links {
     fn send(&mut self, node: NodeId, message: Message);
     /// Whether the node has granted credit for this many extents.
     fn credit(&self, node: NodeId, extents: u64) -> Credit;
+    /// What is known about the link to a node, unless nothing limits it.
+    fn flow(&self, _node: NodeId) -> Option<&Flow> {
+        None
+    }
+    /// O1: whether the link to a node has room for this now. If not, [`Segment::on_credit`] is called when it has.
+    fn admit(&mut self, _node: NodeId, _transfer: Transfer) -> bool {
+        true
+    }
+    /// Like [`Links::send`], for a write or a read that the link must carry.
+    fn send_data(&mut self, node: NodeId, message: Message, _now: Moment) {
+        self.send(node, message);
+    }
+    /// When a node last delivered data, to any segment.
+    fn delivered_at(&self, _node: NodeId) -> Moment {
+        Moment::ZERO
+    }
     /// Uses up credit.
     fn spend(&mut self, node: NodeId, extents: u64);
     /// W2: takes memory for a write that is about to get its seq. If there is none, the write waits for a tick, or for
@@ -168,6 +186,19 @@ pub trait Links {
     fn note_answer(&mut self, _answer: TimedAnswer) {}
     /// For measurements: some request has to wait, because copies are still busy with earlier ones.
     fn note_backlog(&mut self) {}
+}
+
+/// A write or a read that needs room on a link.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Transfer {
+    /// The replica that it is for.
+    pub replica: ReplicaId,
+    /// Its direction.
+    pub traffic: Traffic,
+    /// Its size.
+    pub bytes: u64,
+    /// About how much the segment has in flight in that direction already.
+    pub in_flight_bytes: u64,
 }
 
 /// How long a node took to answer a read or some writes.
@@ -529,7 +560,7 @@ impl Segment {
             || self.voters.iter().filter_map(Voter::stream).any(|stream| stream.sent() < self.log.last())
     }
 
-    /// W5: a node has granted more credit.
+    /// W5, O1: a node has granted more credit, or its link has room.
     pub fn on_credit(&mut self, node: NodeId, now: Moment, links: &mut dyn Links) {
         for index in self.voters_at(node) {
             self.pump(index, now, links);

@@ -2,8 +2,9 @@
 //! [`super::choice`] says which of the voters that may serve a read is asked, and when it is late.
 
 use super::stream::Stream;
-use super::{Completion, Failure, Links, Request, Segment, TimedAnswer, Token, Voter};
-use quoin_types::{BLOCK_BYTES, Epoch, Moment, ReplicaId, Seq, SnapshotId, Version};
+use super::{Completion, Failure, Links, Request, Segment, TimedAnswer, Token, Transfer, Voter};
+use crate::flow::Traffic;
+use quoin_types::{BLOCK_BYTES, Epoch, Moment, NodeId, ReplicaId, Seq, SnapshotId, Version};
 use quoin_wire::{
     BlockStatus, BlockStatusReply, Changes, ChangesReply, Message, Read, ReadReply, ReadResult, Refusal,
     Since, Subject,
@@ -339,9 +340,13 @@ impl Segment {
 
     pub(super) fn tick_reads(&mut self, now: Moment, links: &mut dyn Links) {
         self.retry_after_damage(now, links);
+        let limit = self.config.timing.unanswered_max;
         let late = |read: &PendingRead| {
-            let [attempt] = read.attempts.as_slice() else { return false };
-            attempt.outcome == Outcome::Open && self.is_read_late(attempt.voter, attempt.sent_at, now)
+            let Some((last, earlier)) = read.attempts.split_last() else { return false };
+            // A node that delivers other reads is not disconnected, so nothing else would end the wait for two of them.
+            (earlier.is_empty() || now.since(last.sent_at) > limit)
+                && last.outcome == Outcome::Open
+                && self.is_read_late(last.voter, last.sent_at, now, links)
         };
         let mut hedged: Vec<u64> =
             self.reads.iter().filter(|(_, read)| late(read)).map(|(id, _)| *id).collect();
@@ -352,11 +357,13 @@ impl Segment {
                 links.note_backlog();
             }
         }
-        let limit = self.config.timing.unanswered_max;
         for read in self.reads.values() {
             for attempt in read.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Open) {
+                // O3: as long as a node delivers, the read only waits behind others.
                 if now.since(attempt.sent_at) > limit
-                    && let Some(index) = self.voter(attempt.voter).filter(|index| self.can_do_without(*index))
+                    && let Some(index) = self.voter(attempt.voter)
+                    && now.since(links.delivered_at(self.voters[index].config.node)) > limit
+                    && self.can_do_without(index)
                 {
                     links.cut(self.voters[index].config.node, "it does not answer reads");
                 }
@@ -419,6 +426,29 @@ impl Segment {
         self.start_waiting_reads(now, links);
     }
 
+    /// O1: the chosen voter, or the nearest other one whose link has room for a read.
+    fn voter_with_room<'a>(
+        &self,
+        chosen: &'a Voter,
+        candidates: &(impl Iterator<Item = &'a Voter> + Clone),
+        read: &WaitingRead,
+        links: &mut dyn Links,
+    ) -> Option<&'a Voter> {
+        let (bytes, in_flight_bytes) = (read.length, read.length * (self.reads.len() as u64 - 1));
+        let mut admits = |voter: &Voter| {
+            let transfer =
+                Transfer { replica: voter.config.replica, traffic: Traffic::Reads, bytes, in_flight_bytes };
+            links.admit(voter.config.node, transfer)
+        };
+        if admits(chosen) {
+            return Some(chosen);
+        }
+        let is_usable = |voter: &&Voter| voter.disk_fault.is_none() || chosen.disk_fault.is_some();
+        let mut others: Vec<_> = candidates.clone().filter(is_usable).collect();
+        others.sort_by_key(|voter| voter.distance);
+        others.into_iter().find(|voter| admits(voter))
+    }
+
     /// Asks a voter that was not asked yet.
     fn ask(&mut self, id: u64, now: Moment, links: &mut dyn Links) -> bool {
         let Some(read) = self.reads.get(&id) else { return false };
@@ -429,8 +459,15 @@ impl Segment {
         {
             quoin_types::mark!("read.voter_lacks_earlier_write");
         }
+        // O1: asking twice must not flood a link.
+        let is_open = read.is_open();
+        let flooded = self.voters.iter().map(|voter| voter.config.node);
+        let flooded: Vec<NodeId> = flooded
+            .filter(|node| is_open && links.flow(*node).is_some_and(|flow| !flow.has_room_for_late_read()))
+            .collect();
         let may_serve = |voter: &&Voter| {
             voter.is_live()
+                && !flooded.contains(&voter.config.node)
                 && voter.role().votes()
                 && voter.sent() >= needed
                 && read.attempts.iter().all(|attempt| attempt.voter != voter.config.replica)
@@ -443,7 +480,17 @@ impl Segment {
             true => self.voter_of_stripe(&candidates, usual, read.offset(), now),
             false => usual,
         };
-        links.send(voter.config.node, read.read.message(id, self.config.epoch, voter));
+        // Second attempts do not wait for their turn, because the first may hang.
+        let voter = if may_spread {
+            self.voter_with_room(voter, &candidates, &read.read, links)
+        } else {
+            Some(voter)
+        };
+        let Some(voter) = voter else {
+            links.note_backlog();
+            return false;
+        };
+        links.send_data(voter.config.node, read.read.message(id, self.config.epoch, voter), now);
         let attempt = Attempt { voter: voter.config.replica, sent_at: now, outcome: Outcome::Open };
         if is_first {
             self.usual_reader = Some(usual.config.replica);

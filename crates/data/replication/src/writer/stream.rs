@@ -1,5 +1,6 @@
 //! The stream of writes to one voter: what it was sent and has not answered, and whether it has room (rule W5).
 
+use super::lateness::Gap;
 use quoin_types::{Moment, Seq};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,8 +16,10 @@ pub(crate) struct Stream {
     /// Invariants: these are the last writes sent, without gaps (W1).
     unanswered: VecDeque<Unanswered>,
     unanswered_bytes: usize,
-    /// At this moment, a majority of the others had everything up to this seq, and the voter did not.
-    pub(crate) lacks_since: Option<(Seq, Moment)>,
+    /// Set while the voter lacks what a majority of the others has.
+    pub(super) gap: Option<Gap>,
+    /// O2: if it is waited for, this much must be sent before the next write gets its seq.
+    pub(super) owed_bytes: usize,
     /// W5: since when the voter has had no room for its next write.
     pub(crate) starved_since: Option<Moment>,
     /// Whether it has had no room for so long that it lags.
@@ -52,7 +55,8 @@ impl Stream {
             sent: position,
             unanswered: VecDeque::new(),
             unanswered_bytes: 0,
-            lacks_since: None,
+            gap: None,
+            owed_bytes: 0,
             starved_since: None,
             is_starved: false,
             overdraws_to: Seq::ZERO,
@@ -70,6 +74,11 @@ impl Stream {
         self.sent = seq;
         self.unanswered.push_back(Unanswered { seq, sent_at: now, bytes });
         self.unanswered_bytes += bytes;
+        self.owed_bytes = self.owed_bytes.saturating_sub(bytes);
+    }
+
+    pub(super) fn unanswered_bytes(&self) -> usize {
+        self.unanswered_bytes
     }
 
     /// Returns the size of the writes that this answers, in bytes.

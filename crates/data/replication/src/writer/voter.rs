@@ -322,6 +322,14 @@ impl Voter {
         }
     }
 
+    /// It lags until it has everything up to `last`, which is about this many bytes.
+    pub(super) fn lag_until(&mut self, last: Seq, bytes: u64) {
+        if let Stage::Live(live) = &mut self.stage {
+            live.behind_until = live.behind_until.max(last);
+            self.progress.resends(bytes);
+        }
+    }
+
     /// It has reported a position. Returns whether that counts, which it does not while the voter pulls.
     pub(crate) fn reached(&mut self, accepted: Seq, durable: Seq) -> bool {
         let bytes = self.stream_mut().map_or(0, |stream| stream.answered(accepted));

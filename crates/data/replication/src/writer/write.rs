@@ -2,7 +2,8 @@
 
 use super::habit::Change;
 use super::read::WaitingRead;
-use super::{Completion, Credit, Failure, Links, Operation, Phase, Request, Segment, Token, Voter};
+use super::{Completion, Credit, Failure, Links, Operation, Phase, Request, Segment, Token, Transfer, Voter};
+use crate::flow::Traffic;
 use quoin_types::invariant::{Broken, ensure};
 use quoin_types::{Durability, Moment, Seq, joint};
 
@@ -106,12 +107,14 @@ impl Segment {
     }
 
     /// W5: decides about space before an operation gets a seq. `Later` may also mean that writes are paused, that there
-    /// are too few live voters or too much in memory, or that a voter must first be asked whether the operation needs space
-    /// at all.
+    /// are too few live voters or too much in memory, that the links are busy, or that a voter must first be asked whether
+    /// the operation needs space at all.
     fn room_for(&mut self, operation: &Operation, now: Moment, links: &mut dyn Links) -> Credit {
         match self.credit_for(operation, links) {
             Credit::Full if !self.knows_room_for(operation, now, links) => Credit::Later,
-            Credit::Enough if !self.take_memory(operation, links) => Credit::Later,
+            Credit::Enough if self.waits_for_links(now, links) || !self.take_memory(operation, links) => {
+                Credit::Later
+            }
             credit => credit,
         }
     }
@@ -157,6 +160,7 @@ impl Segment {
         links: &mut dyn Links,
     ) {
         let large_bytes = operation.large_bytes();
+        self.owe_lagging_voters(operation.memory_bytes());
         let seq = self.number(operation);
         let durable = durable || self.config.durability == Durability::WriteThrough;
         self.flush_habit.writes(Change {
@@ -199,7 +203,7 @@ impl Segment {
         }
     }
 
-    /// Sends a voter what it has not been sent, as far as its window and credit allow.
+    /// Sends a voter what it has not been sent, as far as its window, its credit and its link allow.
     pub(super) fn pump(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
         let voter = &mut self.voters[index];
         let (node, replica, is_joining) = (voter.config.node, voter.config.replica, voter.is_joining());
@@ -225,11 +229,16 @@ impl Segment {
                 return;
             }
             stream.starved_since = None;
+            let (bytes, in_flight_bytes) =
+                (operation.memory_bytes() as u64, stream.unanswered_bytes() as u64);
+            if !links.admit(node, Transfer { replica, traffic: Traffic::Writes, bytes, in_flight_bytes }) {
+                break;
+            }
             // The node counts every extent touched, and grants credit again for those that needed no space.
             links.spend(node, touched);
             // What a voter gets to catch up is a stream.
             let is_of_commit = seq == self.log.last() && self.flush_habit.commits_little();
-            links.send(node, operation.message(replica, self.config.epoch, seq, is_of_commit));
+            links.send_data(node, operation.message(replica, self.config.epoch, seq, is_of_commit), now);
             // If the write has waited for the window or for credit, the first request for a sync came too early.
             if !is_joining && self.acknowledge_durable.last().is_some_and(|(awaited, _)| seq <= *awaited) {
                 links.sync(node, replica);

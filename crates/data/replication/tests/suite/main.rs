@@ -4,6 +4,7 @@ mod any_message;
 mod choice;
 mod comparisons;
 mod configuration;
+mod flow;
 mod flushes;
 mod losses;
 mod reader;

@@ -28,7 +28,8 @@ use quoin_types::{BootId, ClusterId, StartMark};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-pub(crate) const DATA: &str = "data";
+/// The file with the data of all replicas.
+pub const DATA: &str = "data";
 
 pub(crate) fn lock(dir: &dyn Dir) -> Result<Lock, Error> {
     dir.lock().map_err(|error| match error.kind() {

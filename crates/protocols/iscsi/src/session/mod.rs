@@ -105,6 +105,17 @@ impl Session {
         self.tell_window(sink);
     }
 
+    /// Lets only so many more commands arrive until the next call, or those that were promised already. Call
+    /// [`set_window`](Self::set_window) next.
+    pub fn set_places(&mut self, commands: u32) {
+        self.numbering.set_places(commands);
+    }
+
+    /// How many commands may still arrive, each with its first burst.
+    pub fn places(&self) -> u32 {
+        self.numbering.places()
+    }
+
     /// What the login has agreed on.
     pub fn parameters(&self) -> &Parameters {
         &self.agreed
@@ -115,9 +126,9 @@ impl Session {
         self.tasks.len()
     }
 
-    /// How much data the session holds that the caller has not asked for.
+    /// How much data the session holds or is about to get that the caller has not asked for.
     pub fn held_bytes(&self) -> usize {
-        let unsolicited: usize = self.tasks.iter().map(|(_, task)| task.store.held_bytes()).sum();
+        let unsolicited: usize = self.tasks.iter().map(|(_, task)| task.unasked_bytes()).sum();
         unsolicited + self.early.values().map(order::Turn::held_bytes).sum::<usize>()
     }
 

@@ -29,6 +29,11 @@ impl Task {
         self.has_begun && self.outcome.is_none()
     }
 
+    /// The unsolicited data that the caller has not asked for, whether it has arrived or not.
+    pub(super) fn unasked_bytes(&self) -> usize {
+        if matches!(self.store, Store::Held(_)) { self.bursts.unsolicited_bytes() as usize } else { 0 }
+    }
+
     pub(super) fn expected_bytes(&self) -> u32 {
         self.command.get(field::EXPECTED_LENGTH)
     }

@@ -88,6 +88,16 @@ impl ReplyEncoder {
         self.style != ReplyStyle::Simple
     }
 
+    /// The byte with which each of its replies begins.
+    pub fn first_byte(self) -> u8 {
+        let magic = match self.style {
+            ReplyStyle::Simple => magic::SIMPLE_REPLY,
+            ReplyStyle::Structured => magic::STRUCTURED_REPLY,
+            ReplyStyle::Extended => magic::EXTENDED_REPLY,
+        };
+        magic.to_be_bytes()[0]
+    }
+
     /// Appends the reply to a request that succeeded and returns no data: a write, flush or trim, for example.
     pub fn ok(self, cookie: Cookie, out: &mut BytesMut) {
         self.header(cookie, chunk::NONE, 0, true, out);

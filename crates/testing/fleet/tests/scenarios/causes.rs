@@ -258,3 +258,35 @@ fn the_verdict_promises_less_if_the_managers_depend_on_one_machine() {
     fleet.call(pair).unwrap();
     assert_eq!(ask_status(&mut fleet).verdict.unwrap().unprotected, 1);
 }
+
+#[test]
+fn a_node_that_ends_because_of_its_disk_is_not_blamed_on_the_network() {
+    let mut fleet = three_machines(2, 1);
+    fleet.nodes[2].disk_failure = "has disappeared".to_owned();
+    fleet.run(2 * SECOND);
+    fleet.nodes[2].kill();
+    fleet.run(15 * SECOND);
+    let status = ask_status(&mut fleet);
+    let [cause] = &status.causes[..] else { panic!("{:#?}", status.causes) };
+    assert!(
+        cause.text.starts_with("the disk of storage node node-3 on host-3 has disappeared"),
+        "{cause:#?}"
+    );
+    assert!(!format!("{cause:?}").contains("network"), "{cause:#?}");
+
+    fleet.nodes[2].disk_failure.clear();
+    fleet.nodes[2].start();
+    fleet.until(MINUTE, is_healthy);
+    fleet.nodes[2].kill();
+    fleet.run(15 * SECOND);
+    let causes = format!("{:?}", ask_status(&mut fleet).causes);
+    assert!(causes.contains("host-3 still answers, so start it, or check its disk"), "{causes}");
+}
+
+#[test]
+fn a_disk_that_overwrites_can_fill_is_named_while_it_still_works() {
+    let mut fleet = three_machines(2, 1);
+    fleet.nodes[0].copying_filesystem = "btrfs".to_owned();
+    fleet.run(2 * SECOND);
+    assert_says(&fleet, "the files of storage node node-1 (btrfs) are copy-on-write");
+}

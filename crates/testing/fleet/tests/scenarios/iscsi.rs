@@ -183,3 +183,23 @@ fn clearing_reservations_makes_the_gateway_attach_again() {
     let cleared = v1::Reservations { version: 2, generation: 8, ..Default::default() };
     assert_eq!(log_in(&mut fleet, 1, None).unwrap().volume.unwrap().reservations, Some(cleared));
 }
+
+#[test]
+fn the_status_names_an_initiator_that_has_lost_its_path() {
+    let mut fleet = with_portals(&[1, 2]);
+    let initiator = "iqn.2026-12.org.example:host".to_owned();
+    fleet.gateways[0].silent_initiators = vec![initiator.clone()];
+    fleet.run(2 * SECOND);
+    assert_says(&fleet, "example:host no longer answers gateway gateway-1, which serves volume-1");
+
+    fleet.gateways[0].silent_initiators.clear();
+    let failed = v1::FailedRedirect { volume: 1, initiator, epoch: epoch(&fleet), logins: 0 };
+    fleet.gateways[1].failed_redirects = vec![failed];
+    fleet.run(2 * SECOND);
+    assert_says(&fleet, "example:host cannot reach gateway gateway-1, which serves volume-1");
+    assert!(!is_healthy(&fleet));
+
+    // The owner has counted another number of logins since, so the initiator may have arrived.
+    fleet.gateways[1].failed_redirects[0].logins = 7;
+    fleet.until(5 * SECOND, is_healthy);
+}

@@ -15,7 +15,7 @@ const CREDIT_BYTES: usize = 64 << 20;
 const SLACK_BYTES: usize = 2 << 20;
 /// The write that may exceed the bound on kept writes: clients write 40 blocks at most.
 const LARGEST_WRITE_BYTES: usize = 256 << 10;
-/// The same where volumes are filled from their sources: a write of 1 MiB with its checksums.
+/// The same where volumes are filled from their sources, or clients write in bulk: a write of 1 MiB with its checksums.
 const LARGEST_FILL_BYTES: usize = 1025 << 10;
 
 /// The most that any process has held so far.
@@ -31,7 +31,8 @@ impl MemoryPeak {
     /// Updates the maxima from all processes.
     pub(crate) fn updated(self, world: &World) -> Self {
         let running = world.gateways.iter().filter_map(|process| process.running.as_ref());
-        let largest = if world.setup.has_sources { LARGEST_FILL_BYTES } else { LARGEST_WRITE_BYTES };
+        let is_large = world.setup.has_sources || world.setup.link_bytes_per_second.is_some();
+        let largest = if is_large { LARGEST_FILL_BYTES } else { LARGEST_WRITE_BYTES };
         let retained = running.map(|running| {
             running.reports().map(|report| report.retained_bytes.saturating_sub(largest)).sum::<usize>()
         });

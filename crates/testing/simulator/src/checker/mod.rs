@@ -25,6 +25,7 @@ mod no_space_leak;
 mod nothing_is_dropped_early;
 pub(crate) mod only_failed_disks_end_nodes;
 pub(crate) mod only_rot_damages;
+pub(crate) mod overload_only_slows_down;
 pub(crate) mod power_loss_is_noticed;
 mod registrations_persist;
 pub(crate) mod repairs_end;

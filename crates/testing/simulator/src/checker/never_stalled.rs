@@ -81,9 +81,9 @@ pub(crate) fn nodes_kept_answering(world: &World) -> Result<(), String> {
 
 /// Whether a gateway may have a reason to end its session with a node or a mover.
 pub(crate) fn may_be_disconnected(world: &World, id: NodeId) -> bool {
-    world.setup.disk_writes_per_second.is_none()
-        || id.is_mover()
-        || (world.healed && world.setup.tests_promises)
+    let is_overloaded = world.setup.disk_writes_per_second.is_some()
+        || (world.setup.link_bytes_per_second.is_some() && !world.has_slow_link);
+    !is_overloaded || id.is_mover() || (world.healed && world.setup.tests_promises)
 }
 
 /// Checks how long a client waited for an answer.

@@ -1,7 +1,9 @@
 //! Volumes share slow disks fairly (E5). One that asks for little is answered about as soon as the device can, whatever its
 //! neighbours write, and also after a pause. Two that ask for too much get about the same, however many requests each has open.
 
+use super::overload_only_slows_down;
 use crate::queue::{MILLISECOND, Nanos};
+use crate::setup::Setup;
 use crate::world::{Habit, World};
 
 /// The longest wait of the modest volume: two syncs, each behind one budget of write-back and one of large writes, with some
@@ -11,8 +13,10 @@ const WAIT_MAX: Nanos = 30 * MILLISECOND;
 const UNEVEN_MAX: f64 = 1.5;
 
 /// Checks how long a client waited for an answer.
-pub(crate) fn answered(habit: Option<Habit>, waited: Nanos) -> Result<(), String> {
-    if habit == Some(Habit::Modest) && waited > WAIT_MAX {
+pub(crate) fn answered(setup: &Setup, habit: Option<Habit>, waited: Nanos) -> Result<(), String> {
+    let wait_max =
+        setup.link_bytes_per_second.map_or(WAIT_MAX, |rate| overload_only_slows_down::wait_max(setup, rate));
+    if habit == Some(Habit::Modest) && waited > wait_max {
         return Err(format!("a modest volume waited for {waited} ns beside its neighbours"));
     }
     Ok(())

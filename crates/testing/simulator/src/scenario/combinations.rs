@@ -19,8 +19,8 @@ impl Scenario {
 
     /// Why its checks make no sense with its prefixes, if they do not.
     pub(super) fn conflict(&self) -> Option<&'static str> {
-        if self.has(Feature::Neighbours) && self.has_sources {
-            Some("it compares three volumes under a steady load, which clones and rollbacks would replace")
+        if (self.has(Feature::Neighbours) || self.has(Feature::SlowLinks)) && self.has_sources {
+            Some("it compares volumes under a steady load, which clones and rollbacks would replace")
         } else if self.has(Feature::Commits) && (self.has_sources || self.has_backups) {
             Some("it counts the waits of commits, to which snapshots and sources would add")
         } else if self.has(Feature::Culprit) && self.has_sources {

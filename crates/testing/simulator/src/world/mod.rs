@@ -3,6 +3,7 @@
 mod advice;
 mod allocated;
 mod backups;
+mod bandwidth;
 mod bucket;
 mod cdbs;
 mod client;
@@ -58,6 +59,7 @@ use crate::faults::Fault;
 use crate::queue::{Nanos, Queue};
 use crate::setup::{Setup, VolumeSetup};
 use crate::trace::Trace;
+use bandwidth::Bandwidth;
 use bucket::Store;
 use bytes::Bytes;
 use defects::Rotation;
@@ -84,6 +86,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) enum Event {
     /// Something arrives at this end of a connection.
     Arrival { conn: ConnId, side: usize },
+    /// So many bytes from this end have crossed a link with a rate.
+    Packet { conn: ConnId, side: usize, bytes: usize, has_left: bool },
     /// One of a gateway's timers fires.
     GatewayTimer { gateway: usize, incarnation: u64, due: Due },
     /// A storage node's timer fires.
@@ -149,6 +153,7 @@ impl Event {
     pub(crate) fn outline(&self) -> (u64, u64, u64) {
         let (kind, a, b) = match self {
             Event::Arrival { conn, side } => (1, *conn, *side),
+            Event::Packet { conn, bytes, .. } => (3, *conn, *bytes),
             Event::GatewayTimer { gateway, .. } => (2, *gateway, 0),
             Event::NodeTick { node, .. } => (7, *node, 0),
             Event::Job { node, number, .. } => (8, *node, *number as usize),
@@ -223,6 +228,8 @@ pub(crate) struct World {
     id_random: Random,
     pub(crate) observer: Observer,
     pub(crate) trace: Trace,
+    /// Whether one link with a rate has been slower than the others.
+    pub(crate) has_slow_link: bool,
     /// Whether no new faults begin for now.
     pub(crate) is_between_rounds: bool,
     /// Whether faults are over.
@@ -245,7 +252,9 @@ impl World {
     /// A cluster that is about to start.
     pub(crate) fn new(setup: Setup, seed: u64, trace: Trace) -> Self {
         let machines = setup.nodes + setup.gateways + setup.backups.movers + MEMBERS + 1;
-        let network = Network::new(Random::split(seed, 2), setup.delay);
+        let mut network = Network::new(Random::split(seed, 2), setup.delay);
+        network.bandwidth =
+            setup.link_bytes_per_second.map(|rate| Bandwidth::new(Random::split(seed, 43), rate));
         let mut world = Self {
             now: 0,
             queue: Queue::default(),
@@ -264,6 +273,7 @@ impl World {
             awaited_volumes: Vec::new(),
             clones: Clones::default(),
             inquiry: Inquiry::default(),
+            has_slow_link: false,
             is_between_rounds: false,
             lost_disks: LostDisks::default(),
             has_sound_disks: false,
@@ -346,6 +356,7 @@ impl World {
         };
         match event {
             Event::Arrival { conn, side } => self.on_arrival(conn, side),
+            Event::Packet { conn, side, bytes, has_left } => self.on_packet(conn, side, bytes, has_left),
             Event::GatewayTimer { gateway, incarnation, due } => {
                 self.on_gateway_timer(gateway, incarnation, due);
             }

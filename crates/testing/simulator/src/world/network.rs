@@ -1,5 +1,6 @@
 //! Connections like TCP's: bytes arrive in order after a delay. Connections can break, and partitions hold them up.
 
+use super::bandwidth::{Bandwidth, Share};
 use super::{Event, World};
 use crate::queue::{MICROSECOND, Nanos};
 use bytes::Bytes;
@@ -41,6 +42,9 @@ struct Pipe {
     items: VecDeque<(Nanos, Item)>,
     last_arrival: Nanos,
     bytes: usize,
+    /// What has not crossed links with a rate yet. The first packet of that is on its way.
+    unsent: VecDeque<Item>,
+    share: Share,
 }
 
 impl Pipe {
@@ -78,6 +82,8 @@ pub(crate) struct Network {
     slow: BTreeMap<(Machine, Machine), Nanos>,
     /// The shortest and the longest delay of a message.
     delay: (Nanos, Nanos),
+    /// Without it, links carry any amount.
+    pub(super) bandwidth: Option<Bandwidth>,
     /// The most bytes that waited in one direction of a connection between a gateway and a storage node.
     pub(crate) queued_bytes_max: usize,
 }
@@ -92,6 +98,7 @@ impl Network {
             severed: BTreeSet::new(),
             slow: BTreeMap::new(),
             delay,
+            bandwidth: None,
             queued_bytes_max: 0,
         }
     }
@@ -193,6 +200,84 @@ impl World {
     }
 
     fn push(&mut self, id: ConnId, side: usize, item: Item) {
+        let has_rate = self.network.bandwidth.is_some() && self.machines_of(id, side).is_some();
+        let Some(conn) = self.network.conns.get_mut(&id).filter(|_| has_rate) else {
+            return self.propagate(id, side, item);
+        };
+        let unsent = &mut conn.pipes[1 - side].unsent;
+        unsent.push_back(item);
+        if unsent.len() == 1 {
+            self.send_packet(id, side);
+        }
+    }
+
+    /// From which machine to which other one an end sends. Clients count as being on their gateway's.
+    fn machines_of(&self, id: ConnId, side: usize) -> Option<(Machine, Machine)> {
+        let ends = self.network.conns.get(&id).filter(|_| self.client_of(id).is_none())?.ends;
+        Some((self.machine_of(ends[side].process), self.machine_of(ends[1 - side].process)))
+            .filter(|(from, to)| from != to)
+    }
+
+    fn send_packet(&mut self, id: ConnId, side: usize) {
+        let Some((from, _)) = self.machines_of(id, side) else { return };
+        let Network { conns, bandwidth: Some(bandwidth), .. } = &mut self.network else { return };
+        let Some(Pipe { unsent, share, .. }) = conns.get_mut(&id).map(|conn| &mut conn.pipes[1 - side])
+        else {
+            return;
+        };
+        let most = bandwidth.packet_bytes(share, self.now);
+        let mut bytes = 0;
+        for item in unsent.iter() {
+            bytes += if let Item::Bytes(data) = item { data.len() } else { 0 };
+            if bytes >= most {
+                break;
+            }
+        }
+        if !unsent.is_empty() {
+            let (bytes, has_left) = (bytes.min(most), false);
+            self.queue.push(
+                bandwidth.send(from, bytes, self.now),
+                Event::Packet { conn: id, side, bytes, has_left },
+            );
+        }
+    }
+
+    /// A packet has crossed the sender's link, or if it `has_left` before, the receiver's.
+    pub(super) fn on_packet(&mut self, id: ConnId, side: usize, mut bytes: usize, has_left: bool) {
+        let Some(((_, to), bandwidth)) = self.machines_of(id, side).zip(self.network.bandwidth.as_mut())
+        else {
+            return;
+        };
+        if !has_left {
+            let at = bandwidth.receive(to, bytes, self.now);
+            return self.queue.push(at, Event::Packet { conn: id, side, bytes, has_left: true });
+        }
+        while let Some(unsent) = self.network.conns.get_mut(&id).map(|conn| &mut conn.pipes[1 - side].unsent)
+        {
+            let item = match unsent.front_mut() {
+                Some(Item::Bytes(_)) if bytes == 0 => break,
+                Some(Item::Bytes(data)) if data.len() > bytes => Item::Bytes(data.split_to(bytes)),
+                Some(_) => unsent.pop_front().expect("it is not empty"),
+                None => break,
+            };
+            bytes -= if let Item::Bytes(data) = &item { data.len() } else { 0 };
+            self.propagate(id, side, item);
+        }
+        self.send_packet(id, side);
+    }
+
+    /// Makes a machine's link slower than the others by this factor.
+    pub(crate) fn slow_down_link(&mut self, machine: Machine, factor: u64) {
+        self.network.bandwidth.as_mut().expect("links have a rate").slow_down(machine, factor);
+    }
+
+    /// Lets links carry almost any amount from now on.
+    pub(crate) fn lift_link_rates(&mut self) {
+        self.network.bandwidth.iter_mut().for_each(Bandwidth::lift);
+    }
+
+    /// Lets an item arrive after the network's delay.
+    fn propagate(&mut self, id: ConnId, side: usize, item: Item) {
         let Some(conn) = self.network.conns.get(&id) else { return };
         let other = 1 - side;
         let (from, to) = (conn.ends[side].process, conn.ends[other].process);

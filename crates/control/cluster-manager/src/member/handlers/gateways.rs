@@ -123,7 +123,7 @@ fn ask_for_turn(request: &v1::AttachRequest, volume: &Volume, cx: &mut Context<'
     }
 }
 
-/// Makes the gateway ask again. While it waits for an answer, it attaches no other volume (rule A4).
+/// Makes the gateway ask again. A call that waited could attach the volume long after its client has gone.
 fn queued(volume: &Volume, detail: String) -> Step<v1::AttachReply> {
     let queued = Some(v1::Queued { volume: volume.id.0, revision: volume.revision, detail });
     Step::Answer(v1::AttachReply { queued, ..v1::AttachReply::default() })

@@ -246,6 +246,8 @@ pub(crate) fn heartbeat(
             unbacked_bytes: 0,
             disk_is_slow: request.disk_is_slow,
             is_trial: request.trial,
+            copying_filesystem: quoted(&request.copying_filesystem),
+            disk_failure: quoted(&request.disk_failure),
             replica_limit: request.replica_limit.clone(),
             disk_stuck: Duration::from_millis(request.disk_stuck_ms),
             reads_fail: request.reads_fail_ms.map(Duration::from_millis),
@@ -294,6 +296,12 @@ pub(crate) fn heartbeat(
 pub(super) fn heartbeat_reply(cx: &Context<'_>) -> v1::HeartbeatReply {
     let leader = address_of(cx.id, cx.state, cx.peers.configured()).unwrap_or_default();
     v1::HeartbeatReply { leader, ..v1::HeartbeatReply::default() }
+}
+
+/// A node's own words for the status, unless it has said nothing.
+fn quoted(text: &str) -> Option<String> {
+    const CHARS_MAX: usize = 256;
+    (!text.is_empty()).then(|| text.chars().filter(|c| !c.is_control()).take(CHARS_MAX).collect())
 }
 
 fn copy_sizes(reported: &[v1::CopySize]) -> Vec<CopySize> {

@@ -6,7 +6,7 @@
 
 use super::{LinkTable, Part, Volume};
 use crate::core::pieces::{Piece, cut};
-use quoin_replication::writer::{Failure, Request};
+use quoin_replication::writer::{Failure, Request, Segment};
 use quoin_types::limits::{READ_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, Moment};
 use std::collections::VecDeque;
@@ -175,7 +175,8 @@ impl Volume {
     /// Reads whole blocks, and drops the data.
     fn cache(&mut self, request: u64, range: Range<u64>, now: Moment, links: &mut LinkTable) {
         let length = range.end - range.start;
-        for piece in cut(range.start, length, self.spec.segment_bytes, READ_BYTES_MAX) {
+        let piece_bytes = self.piece_bytes_of(&range, Segment::read_piece_bytes, links);
+        for piece in cut(range.start, length, self.spec.segment_bytes, piece_bytes) {
             let (segment, offset, length) = match piece {
                 Piece::Whole { segment, offset, length } => (segment, offset, length as u32),
                 Piece::Partial { segment, block, .. } => (segment, block, BLOCK_BYTES as u32),

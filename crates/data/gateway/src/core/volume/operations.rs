@@ -8,9 +8,8 @@ use crate::core::pieces::{Piece, cut};
 use crate::core::reply::{ClientOperation, Ticket};
 use crate::core::status::{About, Question};
 use bytes::Bytes;
-use quoin_replication::writer::{Operation, Request, Token};
-use quoin_types::limits::{READ_BYTES_MAX, WRITE_BYTES_MAX};
-use quoin_types::{BLOCK_BYTES, Moment, SnapshotId};
+use quoin_replication::writer::{Links, Operation, Request, Segment, Token};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Moment, SnapshotId};
 use std::ops::Range;
 
 impl Volume {
@@ -60,10 +59,24 @@ impl Volume {
         self.piece_done(request, Ok(()));
     }
 
+    /// O1: the size of the pieces for these bytes of the volume, as their first segment chooses it.
+    pub(super) fn piece_bytes_of(
+        &self,
+        bytes: &Range<u64>,
+        choose: fn(&Segment, &dyn Links) -> u64,
+        links: &LinkTable,
+    ) -> u64 {
+        if bytes.end - bytes.start <= EXTENT_BYTES {
+            return EXTENT_BYTES;
+        }
+        choose(&self.segments[(bytes.start / self.spec.segment_bytes) as usize], links)
+    }
+
     /// Reads bytes of the volume from its own replicas.
     pub(super) fn read_own(&mut self, request: u64, bytes: Range<u64>, now: Moment, links: &mut LinkTable) {
         let mut at = bytes.start;
-        for piece in cut(at, bytes.end - at, self.spec.segment_bytes, READ_BYTES_MAX) {
+        let piece_bytes = self.piece_bytes_of(&bytes, Segment::read_piece_bytes, links);
+        for piece in cut(at, bytes.end - at, self.spec.segment_bytes, piece_bytes) {
             let (segment, offset, blocks, from) = match piece {
                 Piece::Whole { segment, offset, length } => (segment, offset, length, 0),
                 Piece::Partial { segment, block, from, .. } => (segment, block, BLOCK_BYTES, from),
@@ -105,7 +118,9 @@ impl Volume {
         links: &mut LinkTable,
     ) {
         let mut at = 0;
-        for piece in cut(offset, data.len() as u64, self.spec.segment_bytes, WRITE_BYTES_MAX) {
+        let piece_bytes =
+            self.piece_bytes_of(&(offset..offset + data.len() as u64), Segment::write_piece_bytes, links);
+        for piece in cut(offset, data.len() as u64, self.spec.segment_bytes, piece_bytes) {
             let bytes = data.slice(at..at + piece.length() as usize);
             at += piece.length() as usize;
             match piece {

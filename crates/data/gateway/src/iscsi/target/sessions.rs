@@ -9,6 +9,7 @@ use super::{Phase, Target};
 use crate::iscsi::action::{Action, Ending, Probe, SessionId};
 use crate::iscsi::link::{Link, SessionMemory};
 use crate::iscsi::member::{Entry, Member};
+use crate::iscsi::usage::Presence;
 use quoin_iscsi::Notice;
 use quoin_scsi::InitiatorPort;
 use quoin_types::{IscsiUsage, Moment};
@@ -37,7 +38,10 @@ impl<L: Link> Target<L> {
 
     /// Who uses it.
     pub fn usage(&self, now: Moment) -> IscsiUsage {
-        self.absent.usage(self.initiators(), self.logins, now)
+        let present = self.members.values();
+        let present = present
+            .map(|member| Presence { initiator: &member.port.name, is_silent: member.link.is_silent() });
+        self.absent.usage(present, self.logins, now)
     }
 
     /// A login waits for the volume's storage nodes. It counts as a client, or else logins at two gateways would take
@@ -180,7 +184,7 @@ impl<L: Link> Target<L> {
         }
         let is_back = self.common.probes.resolve(id);
         if reason.is_pause() && !is_back {
-            self.absent.left(member.port.name, now);
+            self.absent.left(member.port.name, member.link.is_silent(), now);
         }
         self.common.actions.push_back(Action::Close { session: id, link: member.link, reason });
     }

@@ -45,12 +45,21 @@ fn all_clients_are_counted_but_only_sixteen_are_named() {
 fn the_usage_survives_protobuf_with_and_without_a_sole_initiator() {
     let usage = |rig: &Rig, nbd: &[&str]| IscsiUsage::from(report(rig, nbd).iscsi.unwrap());
     let (mut rig, _) = Rig::with(["a"]);
-    assert_eq!(usage(&rig, &[]), IscsiUsage { clients: 1, sole_initiator: Some(initiator("a")), logins: 1 });
-    assert_eq!(usage(&rig, &["local"]), IscsiUsage { clients: 1, sole_initiator: None, logins: 1 });
+    assert_eq!(
+        usage(&rig, &[]),
+        IscsiUsage { clients: 1, sole_initiator: Some(initiator("a")), logins: 1, ..Default::default() }
+    );
+    assert_eq!(
+        usage(&rig, &["local"]),
+        IscsiUsage { clients: 1, sole_initiator: None, logins: 1, ..Default::default() }
+    );
     let second = rig.ready("b");
     rig.target.close(second, quoin_gateway::iscsi::Ending::LoggedOut, rig.now);
     rig.ready("c");
-    assert_eq!(usage(&rig, &[]), IscsiUsage { clients: 2, sole_initiator: None, logins: 3 });
+    assert_eq!(
+        usage(&rig, &[]),
+        IscsiUsage { clients: 2, sole_initiator: None, logins: 3, ..Default::default() }
+    );
 }
 
 /// How many clients a gateway reports so long after it has attached the volume for a login.
@@ -77,4 +86,19 @@ fn that_login_counts_once_and_no_longer_than_its_session() {
     assert_eq!(count(&rig), 1);
     rig.target.close(session, quoin_gateway::iscsi::Ending::LoggedOut, rig.now);
     assert_eq!(count(&rig), 0);
+}
+
+#[test]
+fn a_gateway_is_cut_off_when_no_client_answers_on_any_session() {
+    let (mut rig, [a, b]) = Rig::with(["a", "b"]);
+    let second_path = rig.log_in("a", 1);
+    let mut after_silence_of = |session, nbd: &[&str]| {
+        rig.pipe(session).is_silent = true;
+        let usage = report(&rig, nbd).iscsi.unwrap();
+        (usage.silent.len(), usage.is_cut_off)
+    };
+    assert_eq!(after_silence_of(a, &[]), (0, false));
+    assert_eq!(after_silence_of(second_path, &[]), (1, false));
+    assert_eq!(after_silence_of(b, &[]), (2, true));
+    assert_eq!(after_silence_of(b, &["local"]), (2, false));
 }

@@ -12,7 +12,10 @@ use quoin_gateway::iscsi::login::Denial;
 use quoin_types::{Epoch, InstanceId, Moment};
 
 const OTHER_PORTAL: &str = "192.0.2.2:3260";
-const ATTACH: Step = Step::Attach(AttachFor::Login { volume: VOLUME, take_over: None });
+
+fn attach(take_over: Option<Epoch>) -> Step {
+    Step::Attach(AttachFor::Login { volume: VOLUME, name: "volume".into(), take_over })
+}
 
 struct Login {
     gateway: Gateway,
@@ -49,12 +52,17 @@ impl Login {
     /// Runs until the managers say that another gateway has the volume for this initiator alone.
     fn find_owner(&mut self) -> Step {
         assert!(matches!(self.advance(Event::Start), Step::LookUp(volume) if volume.id == VOLUME.0));
-        assert_eq!(self.advance(Event::LookedUp(Ok("volume".into()))), ATTACH);
+        assert_eq!(self.advance(Event::LookedUp(Ok("volume".into()))), attach(None));
         self.advance(Event::Attached(Ok(Some(v1::Redirect {
             gateway: "there".into(),
             iscsi_addresses: vec![PORTAL.into(), OTHER_PORTAL.into()],
             epoch: 4,
-            usage: Some(v1::IscsiUsage { clients: 1, sole_initiator: initiator("a"), logins: 1 }),
+            usage: Some(v1::IscsiUsage {
+                clients: 1,
+                sole_initiator: initiator("a"),
+                logins: 1,
+                ..Default::default()
+            }),
             silent_ms: 0,
         }))))
     }
@@ -76,10 +84,7 @@ fn an_initiator_is_redirected_unless_the_owner_refuses_connections() {
         login.advance(Event::Probed { refused })
     };
     assert_eq!(after_probe(false), Step::Done(Outcome::Redirect(OTHER_PORTAL.into())));
-    assert_eq!(
-        after_probe(true),
-        Step::Attach(AttachFor::Login { volume: VOLUME, take_over: Some(Epoch(4)) })
-    );
+    assert_eq!(after_probe(true), attach(Some(Epoch(4))));
 }
 
 #[test]
@@ -95,10 +100,10 @@ fn a_login_to_an_idle_volume_is_announced_and_waits_for_the_storage_nodes() {
     assert_eq!(login.advance(Event::Start), announce);
     assert!(matches!(login.advance(Event::Announced { refused: true }), Step::Pause(_)));
     assert_eq!(login.advance(Event::Start), announce);
-    assert_eq!(login.advance(Event::Announced { refused: false }), ATTACH);
+    assert_eq!(login.advance(Event::Announced { refused: false }), attach(None));
     assert!(matches!(login.advance(Event::Attached(Ok(None))), Step::Pause(_)));
     assert!(matches!(login.locator.timed_out(), Outcome::Unavailable(why) if why.contains("storage nodes")));
-    assert_eq!(login.advance(Event::Start), ATTACH, "the waiting login counts as a client");
+    assert_eq!(login.advance(Event::Start), attach(None), "the waiting login counts as a client");
 }
 
 #[test]

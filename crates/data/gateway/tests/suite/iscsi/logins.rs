@@ -43,7 +43,7 @@ fn no_connection_joins_a_session() {
 }
 
 fn owner(user: &str, logins: u64) -> Owner {
-    let usage = IscsiUsage { clients: 1, sole_initiator: Some(user.into()), logins };
+    let usage = IscsiUsage { clients: 1, sole_initiator: Some(user.into()), logins, ..Default::default() };
     Owner { epoch: Epoch(3), usage: Some(usage), silent: Duration::from_millis(300), seems_gone: false }
 }
 
@@ -59,9 +59,34 @@ fn verdicts<const N: usize>(logins: [(u64, &Owner); N]) -> [Verdict; N] {
 fn an_initiator_that_cannot_reach_the_owner_gets_the_volume_if_it_is_alone() {
     let mine = &owner("me", 1);
     assert_eq!(verdicts([(0, mine), (999, mine), (1000, mine)]), [Redirect, Wait, TakeOver]);
-    assert_eq!(verdicts([(0, mine), (10_000, mine)]), [Redirect, Redirect]);
+    assert_eq!(verdicts([(0, mine), (15_500, mine)]), [Redirect, TakeOver], "Linux tries for 15 s");
+    assert_eq!(verdicts([(0, mine), (60_000, mine)]), [Redirect, Redirect]);
     let theirs = &owner("another", 1);
     assert_eq!(verdicts([(0, theirs), (100, theirs), (5000, theirs)]), [Redirect, Wait, Redirect]);
+}
+
+#[test]
+fn an_owner_loses_a_shared_volume_only_if_it_has_lost_all_initiators() {
+    let shared = |silent: &[&str]| {
+        let (is_cut_off, silent) = (silent.len() == 2, silent.iter().map(|name| name.to_string()).collect());
+        let usage = IscsiUsage { clients: 2, sole_initiator: None, logins: 2, silent, is_cut_off };
+        Owner { usage: Some(usage), ..owner("", 0) }
+    };
+    assert_eq!(verdicts([(0, &shared(&["me", "another"]))]), [TakeOver]);
+    let only_mine = &shared(&["me"]);
+    assert_eq!(verdicts([0, 15_500, 31_000].map(|at_ms| (at_ms, only_mine))), [Redirect; 3]);
+}
+
+#[test]
+fn an_initiator_that_keeps_coming_back_is_reported() {
+    let (mut redirects, theirs) = (Redirects::default(), owner("another", 1));
+    let reported = [0, 16, 32].map(|seconds| {
+        let now = Moment::ZERO + Duration::from_secs(seconds);
+        redirects.decide("me", VolumeId(7), &theirs, now);
+        redirects.failed(now).iter().map(|failed| failed.initiator.clone()).collect::<String>()
+    });
+    assert_eq!(reported, ["", "me", "me"]);
+    assert!(redirects.failed(Moment::ZERO + Duration::from_secs(92)).is_empty());
 }
 
 #[test]

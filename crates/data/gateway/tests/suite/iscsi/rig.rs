@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use quoin_gateway::core::{ClientOperation, Reply};
 use quoin_gateway::iscsi::{
-    Action, Ending, Entry, Link, Probe, Room, SessionId, SessionMemory, Target, TaskId, first_window,
+    Action, Ending, Entry, FIRST_WINDOW, Kept, Link, Probe, Room, SessionId, SessionMemory, Target, TaskId,
 };
 use quoin_iscsi::initiator::{Request, Response, Stage};
 use quoin_iscsi::pdu::{field, flag};
@@ -11,8 +11,10 @@ use quoin_iscsi::{Authentication, Isid, Login, RANDOM_BYTES, Session, Sink, Step
 use quoin_replication::writer::Failure;
 use quoin_scsi::{Access, Identity, InitiatorPort, LogicalUnit, Reservations, WriteCache};
 use quoin_types::Moment;
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
+use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) const NAME: &str = "iqn.2026-12.test:7.volume";
@@ -28,6 +30,9 @@ pub(super) struct Pipe {
     output: BytesMut,
     pub(super) room: Room,
     pub(super) held: SessionMemory,
+    /// What all sessions of the rig keep.
+    all: Rc<Cell<Kept>>,
+    pub(super) is_silent: bool,
     pub(super) unsent_max: usize,
 }
 
@@ -43,10 +48,15 @@ impl Sink for Pipe {
 
 impl Link for Pipe {
     fn room(&self) -> Room {
-        self.room
+        Room { all: self.all.get(), ..self.room }
+    }
+
+    fn is_silent(&self) -> bool {
+        self.is_silent
     }
 
     fn hold(&mut self, held: SessionMemory) {
+        self.all.set(self.all.get().with_part_changed(self.held.kept, held.kept));
         self.held = held;
     }
 
@@ -61,6 +71,7 @@ pub(super) struct Rig {
     /// For the next login.
     pub(super) room: Room,
     pub(super) access: Access,
+    pub(super) all: Rc<Cell<Kept>>,
     pub(super) running: VecDeque<(SessionId, TaskId, ClientOperation)>,
     pub(super) withdrawn: Vec<TaskId>,
     pub(super) commits: Vec<(u64, Reservations)>,
@@ -74,11 +85,11 @@ pub(super) fn initiator(host: &str) -> String {
     format!("iqn.2026-12.test:{host}")
 }
 
-fn negotiate(port: &InitiatorPort, room: Room) -> Box<Session> {
+fn negotiate(port: &InitiatorPort) -> Box<Session> {
     let names = [format!("InitiatorName={}", port.name), format!("TargetName={NAME}")];
     let keys = [&names[0], &names[1], "InitialR2T=No", "FirstBurstLength=262144", "MaxBurstLength=1048576"];
     let request = Request::login(Isid(port.isid), Stage::Operational, Some(Stage::FullFeature), &keys);
-    let (mut login, mut input) = (Login::new([0; RANDOM_BYTES], first_window(room)), request.encode().into());
+    let (mut login, mut input) = (Login::new([0; RANDOM_BYTES], FIRST_WINDOW), request.encode().into());
     loop {
         match login.advance(&mut input).unwrap() {
             Step::Introduced(_) => login.require(Authentication::None),
@@ -108,6 +119,7 @@ impl Rig {
             now: Moment::ZERO,
             room: Room::UNLIMITED,
             access: Access::ReadWrite,
+            all: Rc::default(),
             running: VecDeque::new(),
             withdrawn: Vec::new(),
             commits: Vec::new(),
@@ -133,12 +145,14 @@ impl Rig {
 
     pub(super) fn log_in(&mut self, host: &str, isid: u8) -> SessionId {
         let port = InitiatorPort { name: initiator(host), isid: [isid; 6] };
-        let session = negotiate(&port, self.room);
+        let session = negotiate(&port);
         let entry = Entry { port, tsih: 1, access: self.access, cache: WriteCache::Disabled, session };
         let pipe = Pipe {
             output: BytesMut::new(),
             room: self.room,
             held: SessionMemory::default(),
+            all: self.all.clone(),
+            is_silent: false,
             unsent_max: usize::MAX,
         };
         self.event(|target, now| target.open(entry, pipe, now))

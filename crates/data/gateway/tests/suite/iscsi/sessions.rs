@@ -88,7 +88,7 @@ fn a_logout_waits_for_nothing_and_leaves_nothing() {
     rig.send(a, &[Request::logout(999, rig.cmd_sn(a))]);
     assert_eq!(rig.heard(a).pop().unwrap().header.opcode(), opcode::LOGOUT_RESPONSE);
     rig.write(b);
-    assert_eq!((rig.withdrawals(), rig.pipe(a).held.bytes), (vec![true, false], 0));
+    assert_eq!((rig.withdrawals(), rig.pipe(a).held.kept.data_bytes()), (vec![true, false], 0));
     assert_eq!(rig.target.usage(rig.now).clients, 1);
 }
 
@@ -98,10 +98,16 @@ fn a_broken_session_counts_for_30_seconds_or_until_it_is_back() {
     rig.event(|target, now| sessions.map(|id| target.on_broken(id, now)));
     rig.ready("a");
     rig.pass_ms(29_999);
-    assert_eq!(rig.target.usage(rig.now), IscsiUsage { clients: 2, sole_initiator: None, logins: 3 });
+    assert_eq!(
+        rig.target.usage(rig.now),
+        IscsiUsage { clients: 2, sole_initiator: None, logins: 3, ..Default::default() }
+    );
     rig.pass_ms(1);
     let usage = rig.target.usage(rig.now);
-    assert_eq!(usage, IscsiUsage { clients: 1, sole_initiator: Some(initiator("a")), logins: 3 });
+    assert_eq!(
+        usage,
+        IscsiUsage { clients: 1, sole_initiator: Some(initiator("a")), logins: 3, ..Default::default() }
+    );
     assert_eq!(usage.beside(1).sole_initiator, None, "an NBD client is somebody else");
 }
 

@@ -114,6 +114,9 @@ impl Facts<'_> {
     /// Checks that the source may become an empty disk, and returns the node that gets it, unless that is a new one.
     fn replaced_node(&self) -> Result<Option<&Node>, Failure> {
         plan::check_new(self.source, self.args.erase)?;
+        if !self.args.trial {
+            plan::check_filesystem(self.source)?;
+        }
         // After a reinstall, a script may repeat the --erase with which it first set up this machine.
         if let Some(node) = self.former_node().ok().filter(|node| node.replicas > 0) {
             let hint =

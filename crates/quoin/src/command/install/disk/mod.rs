@@ -59,7 +59,7 @@ pub(crate) struct AddArgs {
     /// Keep it for the volumes that ask for this pool [default: the pool that its node has, or `default`]
     #[arg(long, value_name = "NAME")]
     pool: Option<PoolName>,
-    /// Accept a place that a reboot may erase, such as /tmp. `quoin status` keeps saying so
+    /// Accept a place that a reboot may erase, such as /tmp, or a directory on ZFS or bcachefs. `quoin status` keeps saying so
     #[arg(long)]
     trial: bool,
     #[command(flatten)]

@@ -76,6 +76,15 @@ pub(super) fn check_new(source: &Source, may_erase: bool) -> Result<(), Failure>
     Ok(())
 }
 
+/// Checks that a node could reserve its space there. Otherwise overwrites fill the filesystem, and the node cannot start.
+pub(super) fn check_filesystem(source: &Source) -> Result<(), Failure> {
+    let Some(kind) = &source.copying_filesystem else { return Ok(()) };
+    Err(Failure::failed(format!("{} is on {kind}, which needs new space for every overwrite", source.path)).hint(
+        "use a device, or a directory on ext4, XFS or btrfs; on ZFS, add a zvol that is not sparse. If you are only \
+         trying Quoin out, add --trial",
+    ))
+}
+
 /// The names to try for a new disk. A device's own may belong to a disk that had it before a reboot.
 pub(super) fn names(path: &str) -> impl Iterator<Item = String> + use<> {
     let last = path.rsplit('/').next().unwrap_or_default();
@@ -95,7 +104,15 @@ mod tests {
 
     fn device(content: Content) -> Source {
         let device = Some(Device { instance: "this".into(), ..Device::default() });
-        Source { path: "/dev/sdb".into(), id: None, content, is_quoins: false, bytes: BYTES_MIN, device }
+        Source {
+            path: "/dev/sdb".into(),
+            id: None,
+            content,
+            is_quoins: false,
+            bytes: BYTES_MIN,
+            device,
+            copying_filesystem: None,
+        }
     }
 
     #[test]
@@ -110,6 +127,15 @@ mod tests {
             assert_eq!(check_new(&source, true), Ok(()));
             assert!(check_new(&Source { device: None, ..source }, true).is_err());
         }
+    }
+
+    #[test]
+    fn a_filesystem_that_copies_on_every_write_is_refused_with_a_way_out() {
+        assert_eq!(check_filesystem(&device(Content::Empty)), Ok(()));
+        let dataset =
+            Source { copying_filesystem: Some("zfs".into()), device: None, ..device(Content::Empty) };
+        let refusal = format!("{:?}", check_filesystem(&dataset).unwrap_err());
+        assert!(refusal.contains("is on zfs") && refusal.contains("zvol"), "{refusal}");
     }
 
     #[test]

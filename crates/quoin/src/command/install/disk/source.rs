@@ -31,6 +31,8 @@ pub(super) struct Source {
     /// The size of a device, or the free space for a directory.
     pub(super) bytes: u64,
     pub(super) device: Option<Device>,
+    /// The filesystem of a directory, if it needs new space for every overwrite.
+    pub(super) copying_filesystem: Option<String>,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -79,6 +81,9 @@ impl Source {
             is_quoins: dir.join(IDENTITY_FILE).exists(),
             bytes: space.f_bavail * space.f_frsize,
             device: None,
+            copying_filesystem: mount
+                .map(|mount| mount.filesystem.clone())
+                .filter(|kind| quoin_disk::ALWAYS_COPYING.contains(&kind.as_str())),
         })
     }
 
@@ -108,6 +113,7 @@ impl Source {
         let boot = attribute(Path::new("/proc/sys/kernel/random/boot_id"));
         let instance = format!("{boot} {number} {sectors} {}", attribute(&sys.join("diskseq")));
         Ok(Self {
+            copying_filesystem: None,
             path: path.to_owned(),
             id: uuid.split_whitespace().next().map(|uuid| format!("UUID={uuid}")),
             content,

@@ -1,6 +1,6 @@
 //! Clients that always do the same, so that what they get from a disk can be compared.
 
-use crate::queue::{MICROSECOND, MILLISECOND, Nanos};
+use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
 use crate::world::World;
 use quoin_types::BLOCK_BYTES;
 
@@ -21,6 +21,8 @@ pub(crate) enum Habit {
     SmallWrites { depth: usize },
     /// The same with whole extents.
     LargeWrites,
+    /// Keeps so many requests of this size open, anywhere.
+    Bulk { bytes: u64, depth: usize, reads_permille: u64 },
 }
 
 impl World {
@@ -61,6 +63,20 @@ impl World {
             }
             Habit::LargeWrites if open < LARGE_DEPTH => {
                 self.ask_write(index, anywhere / LARGE_BYTES * LARGE_BYTES, LARGE_BYTES, false, false);
+            }
+            Habit::Bulk { bytes, depth, reads_permille } => {
+                let offset = anywhere / bytes * bytes;
+                match (open < depth).then(|| self.workload.random.permille(reads_permille)) {
+                    Some(true) => self.ask_read(index, offset, bytes, false),
+                    Some(false) => self.ask_write(index, offset, bytes, false, false),
+                    None => {}
+                }
+                // After a first burst, it asks for twice as much as a link carries. A local copy would give it any amount.
+                let asked = self.clients[index].asked_in_bulk;
+                if let Some(rate) = self.setup.link_bytes_per_second.filter(|_| asked >= depth) {
+                    return (bytes * SECOND / rate / 2).max(200 * MICROSECOND);
+                }
+                self.clients[index].asked_in_bulk += 1;
             }
             Habit::Commits { .. } | Habit::SmallWrites { .. } | Habit::LargeWrites => {}
         }

@@ -59,6 +59,8 @@ pub(crate) struct Workload {
     pub(crate) active: bool,
     pub(crate) requests: u64,
     pub(crate) answered: u64,
+    /// What those have covered.
+    pub(crate) answered_bytes: u64,
     /// Requests that failed for lack of space.
     pub(crate) refused_for_space: u64,
     /// Those that failed with an I/O error.
@@ -75,6 +77,7 @@ impl Workload {
             active: true,
             requests: 0,
             answered: 0,
+            answered_bytes: 0,
             refused_for_space: 0,
             io_errors: 0,
             last_open: 0,
@@ -128,6 +131,8 @@ pub(crate) struct Client {
     pub(super) is_confined: bool,
     /// What it does instead of random requests, if anything.
     pub(crate) habit: Option<Habit>,
+    /// How much of its first burst it has asked for, with [`Habit::Bulk`].
+    asked_in_bulk: usize,
     pub(super) role: Role,
     /// How many answers it has got.
     pub(crate) answers: u64,
@@ -155,6 +160,7 @@ impl Client {
             only_reads: false,
             is_confined: false,
             habit: None,
+            asked_in_bulk: 0,
             role: Role::Works,
             answers: 0,
             conn: None,
@@ -170,6 +176,11 @@ impl Client {
             delays: Delays::default(),
             is_retired: false,
         }
+    }
+
+    /// Its present connection.
+    pub(crate) fn connection(&self) -> Option<ConnId> {
+        self.conn
     }
 
     /// Whether it has no open requests.
@@ -418,6 +429,7 @@ impl World {
         let Acknowledged { volume: id, epoch, .. } = self.acknowledgement(index, &pending);
         let Pending { command, offset, length, before, start, .. } = pending;
         self.workload.answered += 1;
+        self.workload.answered_bytes += length;
         self.clients[index].delays.succeeded(&pending);
         self.workload.last_open -= u64::from(pending.is_last);
         if matches!(command, Command::Read | Command::Write) {

@@ -69,7 +69,11 @@ impl World {
     pub(super) fn check_answer_time(&mut self, index: usize, request: &Pending) {
         if self.is_steady(request.start) && self.setup.culprit.is_none() {
             self.check_wait(index, request.start, request.may_need_source, &format!("{:?}", request.command));
-            let is_fair = volumes_share_fairly::answered(self.clients[index].habit, self.now - request.start);
+            let is_fair = volumes_share_fairly::answered(
+                &self.setup,
+                self.clients[index].habit,
+                self.now - request.start,
+            );
             self.fail_if(is_fair.map_err(|problem| format!("client {index}: {problem}")));
         }
     }

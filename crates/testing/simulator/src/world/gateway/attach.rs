@@ -12,7 +12,7 @@ use quoin_gateway::connections::Arriving;
 use quoin_gateway::control::{AttachFor, AttachStep, Attaching, OpenError, OpenErrorKind};
 use quoin_gateway::iscsi::locate::Event as LoginEvent;
 use quoin_types::{Moment, VolumeId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Who wants a volume attached.
 #[derive(Clone, Copy)]
@@ -26,16 +26,17 @@ pub(super) enum Asker {
 pub(super) struct Waiter {
     pub(super) asker: Asker,
     pub(super) attaching: Attaching,
-    has_lock: bool,
+    /// The name of the volume whose lock it has.
+    lock: Option<String>,
 }
 
-/// A process's lock on attaching.
+/// A process's locks on attaching.
 #[derive(Default)]
 pub(super) struct AttachLock {
-    is_held: bool,
-    queue: VecDeque<Waiter>,
-    /// The client whose request is in flight.
-    calling: Option<Waiter>,
+    held: BTreeSet<String>,
+    queue: VecDeque<(String, Waiter)>,
+    /// The clients whose requests are in flight, with those requests.
+    calling: Vec<(v1::AttachRequest, Waiter)>,
     /// Those who wait for a turn without the lock, by the numbers of their timers.
     put_off: BTreeMap<u64, (Waiter, v1::Queued)>,
 }
@@ -49,17 +50,14 @@ impl World {
         client: AttachFor,
         arriving: Option<&Arriving>,
     ) {
-        let waiter = Waiter {
-            asker: Asker::Client(conn),
-            attaching: Attaching::new(client, arriving),
-            has_lock: false,
-        };
+        let waiter =
+            Waiter { asker: Asker::Client(conn), attaching: Attaching::new(client, arriving), lock: None };
         self.take_attach_step(index, waiter, AttachStep::Ask);
     }
 
     pub(super) fn ask_for_turn(&mut self, index: usize, volume: VolumeId) {
         let attaching = Attaching::new(AttachFor::Turn(volume), None);
-        let waiter = Waiter { asker: Asker::Turn(volume), attaching, has_lock: false };
+        let waiter = Waiter { asker: Asker::Turn(volume), attaching, lock: None };
         self.take_attach_step(index, waiter, AttachStep::Ask);
     }
 
@@ -81,9 +79,8 @@ impl World {
 
     pub(super) fn take_attach_step(&mut self, index: usize, mut waiter: Waiter, step: AttachStep) {
         let Some(running) = self.running_gateway(index) else { return };
-        if waiter.has_lock && !step.keeps_lock() {
-            waiter.has_lock = false;
-            running.attach_lock.is_held = false;
+        if let Some(name) = waiter.lock.take_if(|_| !step.keeps_lock()) {
+            running.attach_lock.held.remove(&name);
         }
         match step {
             AttachStep::Ask => {
@@ -91,16 +88,12 @@ impl World {
                 self.tell_shard(index, shard, move |world| {
                     let Some(running) = world.running_gateway(index) else { return };
                     let RunningShard { core, control, .. } = &running.shards[shard.0];
-                    let step = waiter.attaching.ask(control, core, waiter.has_lock);
+                    let step = waiter.attaching.ask(control, core, waiter.lock.is_some());
                     world.take_attach_step(index, waiter, step);
                 });
             }
-            AttachStep::Lock => running.attach_lock.queue.push_back(waiter),
-            AttachStep::Call(request) => {
-                let other = running.attach_lock.calling.replace(waiter);
-                assert!(other.is_none(), "A4: two requests to attach are in flight");
-                self.send_attach(index, *request);
-            }
+            AttachStep::Lock(name) => running.attach_lock.queue.push_back((name, waiter)),
+            AttachStep::Call(request) => self.send_attach(index, waiter, *request),
             AttachStep::Wait(queued) => {
                 let number = running.next_number();
                 running.attach_lock.put_off.insert(number, (waiter, queued));
@@ -116,8 +109,10 @@ impl World {
     }
 
     fn pass_lock_on(&mut self, index: usize) {
-        while let Some(running) = self.running_gateway(index).filter(|running| !running.attach_lock.is_held)
-            && let Some(waiter) = running.attach_lock.queue.pop_front()
+        while let Some(running) = self.running_gateway(index)
+            && let AttachLock { held, queue, .. } = &mut running.attach_lock
+            && let Some((name, waiter)) =
+                queue.iter().position(|(name, _)| !held.contains(name)).and_then(|at| queue.remove(at))
         {
             let is_there = match waiter.asker {
                 Asker::Client(conn) => {
@@ -126,17 +121,24 @@ impl World {
                 Asker::Turn(_) => true,
             };
             if is_there {
-                running.attach_lock.is_held = true;
-                self.take_attach_step(index, Waiter { has_lock: true, ..waiter }, AttachStep::Ask);
+                running.attach_lock.held.insert(name.clone());
+                self.take_attach_step(index, Waiter { lock: Some(name), ..waiter }, AttachStep::Ask);
             }
         }
     }
 
-    fn send_attach(&mut self, index: usize, request: v1::AttachRequest) {
+    fn send_attach(&mut self, index: usize, waiter: Waiter, request: v1::AttachRequest) {
         let known = self.managers.volume(VolumeId(request.volume_id));
         let name = known.map_or(&request.volume, |volume| &volume.name).clone();
         self.before_attach(index, &name);
         let request = self.sometimes_by_force(request);
+        let Some(running) = self.running_gateway(index) else { return };
+        let calling = &mut running.attach_lock.calling;
+        assert!(
+            calling.iter().all(|(_, other)| other.lock != waiter.lock),
+            "A4: two requests to attach are in flight"
+        );
+        calling.push((request.clone(), waiter));
         self.call_manager(Process::Gateway(index), Request::Attach(request));
     }
 
@@ -149,14 +151,22 @@ impl World {
         v1::AttachRequest { take_over, redirects: false, take_over_epoch: None, ..request }
     }
 
-    pub(super) fn on_attach_answer(&mut self, index: usize, answer: Option<Box<Answer>>) {
+    pub(super) fn on_attach_answer(
+        &mut self,
+        index: usize,
+        request: &v1::AttachRequest,
+        answer: Option<Box<Answer>>,
+    ) {
         let Some(running) = self.running_gateway(index) else { return };
-        let Some(waiter) = running.attach_lock.calling.take() else { return };
+        let is_its = |(sent, _): &mut (v1::AttachRequest, _)| {
+            (&sent.volume, sent.volume_id) == (&request.volume, request.volume_id)
+        };
+        let Some((_, waiter)) = running.attach_lock.calling.extract_if(.., is_its).next() else { return };
         if let Some(Reply::Attach(reply)) = reply(answer) {
             let step = waiter.attaching.on_reply(reply);
             return self.take_attach_step(index, waiter, step);
         }
-        running.attach_lock.is_held = false;
+        running.attach_lock.held.retain(|name| Some(name) != waiter.lock.as_ref());
         let error = OpenError::new(OpenErrorKind::Unavailable, "not attached");
         self.end_attach(index, waiter.asker, |_, _| Err(error));
         self.pass_lock_on(index);

@@ -87,7 +87,7 @@ impl World {
         };
         if !never_stalled::may_be_disconnected(self, node) {
             return self.fail(format!(
-                "gateway {index} disconnects {node}, though no disk is slower than the others"
+                "gateway {index} disconnects {node}, though no disk or link is slower than the others"
             ));
         }
         self.arm_gateway_at(index, self.now, Due::Disconnect(conn));

@@ -11,7 +11,7 @@ use quoin_gateway::access::{Grant, Rules};
 use quoin_gateway::control::{OpenError, OpenErrorKind};
 use quoin_gateway::iscsi::locate::{ANNOUNCE_MAX, Context, Event, LOGIN_WAIT_MAX, Locator, Outcome, Step};
 use quoin_gateway::iscsi::login::Applicant;
-use quoin_gateway::iscsi::{Room, first_window};
+use quoin_gateway::iscsi::{FIRST_WINDOW, Room};
 use quoin_gateway::shards::Shard;
 use quoin_iscsi::{Authentication, Login, PORT_DEFAULT, RANDOM_BYTES, Step as LoginStep};
 use quoin_types::VolumeId;
@@ -21,7 +21,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 /// So little that the window closes, and writes wait for their R2T.
-const TIGHT: Room = Room { commands: 3, share_bytes: 96 << 10, free_bytes: 1 << 20 };
+const TIGHT: Room = Room { commands: 3, share_bytes: 96 << 10, pool_bytes: 1 << 20, ..Room::UNLIMITED };
 /// The address of all initiators.
 const INITIATORS: [u8; 4] = [10, 0, 1, 1];
 
@@ -66,8 +66,7 @@ impl World {
     /// Takes the first bytes of a connection, which are a whole login.
     pub(super) fn begin_login(&mut self, index: usize, conn: ConnId, bytes: &[u8]) {
         let room = self.fault_random.pick(&[Room::UNLIMITED, Room::UNLIMITED, TIGHT]);
-        let (mut login, mut input) =
-            (Login::new([0; RANDOM_BYTES], first_window(room)), BytesMut::from(bytes));
+        let (mut login, mut input) = (Login::new([0; RANDOM_BYTES], FIRST_WINDOW), BytesMut::from(bytes));
         let caller = loop {
             match login.advance(&mut input) {
                 Ok(LoginStep::Introduced(_)) => login.require(Authentication::None),

@@ -34,7 +34,7 @@ impl World {
         answer: Option<Box<Answer>>,
     ) {
         match request {
-            Request::Attach(_) => self.on_attach_answer(index, answer),
+            Request::Attach(request) => self.on_attach_answer(index, request, answer),
             Request::Locate(request) => self.on_locate_answer(index, request, answer.map(|answer| *answer)),
             Request::AnnounceLogin(request) => {
                 self.on_announced(index, *request, is_refused(answer.as_deref()));

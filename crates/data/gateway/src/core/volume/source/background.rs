@@ -8,7 +8,7 @@ use super::facts::Topic;
 use super::window::Window;
 use super::{Cause, Content, LinkTable, Need, Source, SourceSpec, Task, Volume, run_of};
 use quoin_replication::writer::{Failure, Request};
-use quoin_types::limits::{ERASE_BYTES_MAX, WRITE_BYTES_MAX};
+use quoin_types::limits::ERASE_BYTES_MAX;
 use quoin_types::{EXTENT_BYTES, Moment, mark};
 use std::time::Duration;
 
@@ -261,11 +261,14 @@ impl Volume {
     /// Deals with the next run of extents before `stop`. Returns whether the sweep can go on at once.
     fn sweep_to(&mut self, stop: u64, now: Moment, links: &mut LinkTable) -> bool {
         let Some(first) = self.source.as_ref().map(|source| source.background.cursor) else { return false };
-        let stop = stop.min(self.place_of(first).2);
+        let (segment, _, end) = self.place_of(first);
+        let stop = stop.min(end);
         let Some(source) = self.source.as_mut().filter(|_| first < stop) else { return false };
         let extents_max = match source.lacks(first) {
             Ok(Some(Content::Hole)) => ERASE_BYTES_MAX / EXTENT_BYTES,
-            Ok(Some(_)) if !source.background.goes_one_by_one() => WRITE_BYTES_MAX / EXTENT_BYTES,
+            Ok(Some(_)) if !source.background.goes_one_by_one() => {
+                self.segments[segment].write_piece_bytes(links) / EXTENT_BYTES
+            }
             Ok(_) | Err(_) => 1,
         };
         let (run, lack) = run_of(first..stop.min(first + extents_max), |extent| source.lacks(extent));
