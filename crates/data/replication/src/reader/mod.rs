@@ -446,7 +446,7 @@ impl<T> Reader<T> {
                 }
                 Event::Divide(Purpose { job, part, .. }) => {
                     self.step(job, now, |chain, _, progress| {
-                        progress.needs.extend(chain.divide(part, EXTENT_BYTES))
+                        progress.needs.extend(chain.divide(part, EXTENT_BYTES));
                     });
                 }
                 Event::Failed(purpose, failure) => self.fail(failure, |id, _| id == purpose.job),

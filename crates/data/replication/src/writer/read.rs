@@ -467,8 +467,8 @@ impl Segment {
             .collect();
         let may_serve = |voter: &&Voter| {
             voter.is_live()
-                && !flooded.contains(&voter.config.node)
                 && voter.role().votes()
+                && !flooded.contains(&voter.config.node)
                 && voter.sent() >= needed
                 && read.attempts.iter().all(|attempt| attempt.voter != voter.config.replica)
         };
