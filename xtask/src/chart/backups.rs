@@ -70,7 +70,7 @@ fn config(objects: &[Value]) -> String {
 /// Writes the movers' file into `dir`. It is empty if there are none.
 pub(super) fn write_config(objects: &[Value], dir: &Path) -> Result<PathBuf, String> {
     let file = dir.join("mover.toml");
-    workspace::write(&file, &config(objects)).map(|()| file)
+    workspace::write(&file, config(objects)).map(|()| file)
 }
 
 /// The chart makes no Secret, and only movers mount those of repositories, at the paths that their file names.

@@ -20,9 +20,8 @@ const SMALL_BYTES: u64 = 512 << 20;
 /// The defaults of e2fsprogs 1.46, and nothing else. Its `e2fsck` refuses what later versions have added.
 const EXT4_FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,\
                              large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
-/// xfsprogs keeps this file up to date, so that it turns off every feature that Linux 5.14 lacks. Versions without the
-/// file have none of those by default, and would refuse the options that name them.
-const XFS_OPTIONS: &str = "/usr/share/xfsprogs/mkfs/lts_5.15.conf";
+/// What later versions of xfsprogs turn on, and Linux 5.14 cannot mount. Each version refuses the names that it does not know.
+const XFS_NEWER: [(&str, &str); 3] = [("-i", "nrext64=0"), ("-i", "exchange=0"), ("-n", "parent=0")];
 
 /// A filesystem that can be created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,14 +48,19 @@ impl Kind {
         let mut command = system(program);
         match self {
             Kind::Ext4 => command.args(["-O", EXT4_FEATURES]),
-            Kind::Xfs if Path::new(XFS_OPTIONS).exists() => {
-                command.arg("-c").arg(format!("options={XFS_OPTIONS}"))
+            Kind::Xfs => {
+                let usage = system(program).output().map(|ran| ran.stderr).unwrap_or_default();
+                command.args(without_newer_xfs_features(&String::from_utf8_lossy(&usage)))
             }
-            Kind::Xfs => &mut command,
         };
         command.args(arguments).args(force.then_some(forced)).arg(device);
         command
     }
+}
+
+/// The options for a `mkfs.xfs` with this usage message.
+fn without_newer_xfs_features(usage: &str) -> Vec<&'static str> {
+    XFS_NEWER.into_iter().filter(|(_, off)| usage.contains(off)).flat_map(<[_; 2]>::from).collect()
 }
 
 impl fmt::Display for Kind {
@@ -264,6 +268,8 @@ mod tests {
         let mut needed = [0; 4];
         File::open(&disk).unwrap().read_exact_at(&mut needed, 216).unwrap();
         assert!((1..1 << 5).contains(&u32::from_be_bytes(needed)), "{needed:?}");
+        let options = without_newer_xfs_features("[-i sparse=0|1,nrext64=0|1] [-n ftype=0|1,parent=0|1]");
+        assert_eq!(options, ["-i", "nrext64=0", "-n", "parent=0"]);
     }
 
     #[test]

@@ -207,8 +207,8 @@ impl<L: Link> Member<L> {
         window::may_solicit(self.link.room(), self.tasks.totals().large_bytes, bytes as usize)
     }
 
-    fn solicit(&mut self, task: Task, bytes: u32, then: Awaited, common: &mut Common<L>) {
-        let task = Task { is_large: !self.window.covers(bytes as usize), ..task };
+    fn solicit(&mut self, mut task: Task, bytes: u32, then: Awaited, common: &mut Common<L>) {
+        task.is_large = !self.window.covers(bytes as usize);
         let buffer = self.link.buffer(bytes as usize);
         match self.session.receive(task.command.task, bytes, buffer, &mut self.link) {
             Some(data) => self.received(task, then, data, common),

@@ -42,7 +42,8 @@ impl Shard {
             syncs: 0,
         };
         for node in (1..=3).map(NodeId) {
-            shard.core.on_session_up(node, false, shard.now);
+            // Within a machine, only memory bounds what is in flight.
+            shard.core.on_session_up(node, true, shard.now);
             shard.report(node, Vec::new());
         }
         (0..volumes).for_each(|volume| shard.attach(volume));

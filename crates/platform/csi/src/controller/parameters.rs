@@ -289,7 +289,7 @@ mod tests {
         let after = |pair| read(&[], &[pair]).unwrap().limits_after(limits);
         assert_eq!(after(("iops", "0")).unwrap(), IoLimits { iops: 0, ..limits });
         assert_eq!(after(("burst", "5s")).unwrap(), IoLimits { burst_ms: 5000, ..limits });
-        for wrong in [("iops", "99"), ("bandwidth", "1Mi"), ("burst", "2m")] {
+        for wrong in [("iops", "99"), ("bandwidth", "1023Ki"), ("burst", "2m")] {
             assert_eq!(after(wrong).unwrap_err().code(), Code::InvalidArgument);
         }
     }

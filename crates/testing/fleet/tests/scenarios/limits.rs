@@ -40,7 +40,7 @@ fn limits_that_would_make_clients_time_out_are_refused() {
     let mut fleet = start(SMALL);
     for wrong in [
         iops(99),
-        v1::IoLimitsChange { bytes_per_second: Some((10 << 20) - 1), ..iops(100) },
+        v1::IoLimitsChange { bytes_per_second: Some((1 << 20) - 1), ..iops(100) },
         v1::IoLimitsChange { burst_ms: Some(0), ..iops(100) },
         v1::IoLimitsChange { burst_ms: Some(60_001), ..iops(100) },
         v1::IoLimitsChange { burst_ms: Some(5000), ..Default::default() },

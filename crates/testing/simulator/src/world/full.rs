@@ -26,8 +26,10 @@ impl World {
     pub(super) fn on_no_space(&mut self, index: usize, pending: &Pending) -> bool {
         self.workload.refused_for_space += 1;
         let volume = &self.volumes[&self.clients[index].volume];
-        let is_one =
-            pending.command == Command::Write && is_in_one_segment(pending, volume.setup.segment_bytes);
+        // O1: a larger one may be cut into pieces, each of which is a write of its own.
+        let is_one = pending.command == Command::Write
+            && pending.length <= quoin_types::EXTENT_BYTES
+            && is_in_one_segment(pending, volume.setup.segment_bytes);
         let result = checker::space_is_decided_early::refused(&checker::Refused {
             may_take_space: matches!(pending.command, Command::Write | Command::WriteZeroes | Command::Trim),
             may_lack: self.setup.fills,

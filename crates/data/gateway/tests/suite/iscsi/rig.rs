@@ -6,7 +6,7 @@ use quoin_gateway::iscsi::{
     Action, Ending, Entry, FIRST_WINDOW, Kept, Link, Probe, Room, SessionId, SessionMemory, Target, TaskId,
 };
 use quoin_iscsi::initiator::{Request, Response, Stage};
-use quoin_iscsi::pdu::{field, flag};
+use quoin_iscsi::pdu::{NO_TAG, field, flag, opcode};
 use quoin_iscsi::{Authentication, Isid, Login, RANDOM_BYTES, Session, Sink, Step};
 use quoin_replication::writer::Failure;
 use quoin_scsi::{Access, Identity, InitiatorPort, LogicalUnit, Reservations, WriteCache};
@@ -260,6 +260,15 @@ impl Rig {
         response
     }
 
+    /// Without the NOP-Ins that only open the window.
+    pub(super) fn heard_besides_window(&mut self, id: SessionId) -> Vec<Response> {
+        let mut heard = self.heard(id);
+        heard.retain(|pdu| {
+            pdu.header.opcode() != opcode::NOP_IN || pdu.header.get(field::TRANSFER_TAG) != NO_TAG
+        });
+        heard
+    }
+
     /// The tag and status of each new answer.
     pub(super) fn answers(&mut self, id: SessionId) -> Vec<(u32, u8)> {
         self.heard(id).iter().filter_map(|pdu| Some((pdu.header.tag(), pdu.status()?))).collect()
@@ -269,7 +278,8 @@ impl Rig {
     pub(super) fn attentions(&mut self, id: SessionId) -> Vec<[u8; 3]> {
         let next = || {
             self.command(id, &TEST_UNIT_READY, SIMPLE, 0);
-            self.one(id).sense()
+            let [answer] = self.heard_besides_window(id).try_into().expect("one answer");
+            answer.sense()
         };
         std::iter::from_fn(next).take(10).collect()
     }

@@ -29,7 +29,7 @@ fn returned() -> (Rig, SessionId, SessionId) {
     let new = rig.log_in("a", 1);
     rig.command(new, &TEST_UNIT_READY, SIMPLE, 0);
     rig.pass_ms(1999);
-    assert_eq!((rig.one(old).header.opcode(), rig.heard(new)), (opcode::NOP_IN, vec![]));
+    assert_eq!((rig.one(old).header.opcode(), rig.heard_besides_window(new)), (opcode::NOP_IN, vec![]));
     (rig, old, new)
 }
 

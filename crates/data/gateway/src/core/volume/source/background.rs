@@ -8,7 +8,7 @@ use super::facts::Topic;
 use super::window::Window;
 use super::{Cause, Content, LinkTable, Need, Source, SourceSpec, Task, Volume, run_of};
 use quoin_replication::writer::{Failure, Request};
-use quoin_types::limits::ERASE_BYTES_MAX;
+use quoin_types::limits::{ERASE_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{EXTENT_BYTES, Moment, mark};
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ use std::time::Duration;
 const PAUSE_FACTOR: u32 = 3;
 /// When a fill counts as stuck, in units of [`quoin_replication::Timing::unanswered_max`].
 const PATIENCE: u32 = 5;
+/// A fill is about as large as a link's window (rule O1). Smaller ones would never show that the link can carry more.
+const PIECES_PER_FILL: u64 = 4;
 /// How many runs of extents the sweep looks at in one event.
 const RUNS_MAX: usize = 1024;
 /// The index of a backup is lost in pages of this many extents.
@@ -267,7 +269,8 @@ impl Volume {
         let extents_max = match source.lacks(first) {
             Ok(Some(Content::Hole)) => ERASE_BYTES_MAX / EXTENT_BYTES,
             Ok(Some(_)) if !source.background.goes_one_by_one() => {
-                self.segments[segment].write_piece_bytes(links) / EXTENT_BYTES
+                (PIECES_PER_FILL * self.segments[segment].write_piece_bytes(links)).min(WRITE_BYTES_MAX)
+                    / EXTENT_BYTES
             }
             Ok(_) | Err(_) => 1,
         };
