@@ -461,7 +461,8 @@ fn a_fill_yields_to_clients_and_still_ends() {
         assert!(run.world.is_filled() && run.world.contents()[0] == run.bytes);
         time
     });
-    assert!(beside_a_client > 3 * alone, "{beside_a_client:?} with a client, and {alone:?} without");
+    // Alone, it is held back by the first window of its links (rule O1), so the pauses do not show in full.
+    assert!(beside_a_client > 2 * alone, "{beside_a_client:?} with a client, and {alone:?} without");
 }
 
 #[test]

@@ -28,7 +28,7 @@ impl World {
         let volume = &self.volumes[&self.clients[index].volume];
         // O1: a larger one may be cut into pieces, each of which is a write of its own.
         let is_one = pending.command == Command::Write
-            && pending.length <= quoin_types::EXTENT_BYTES
+            && pending.length <= EXTENT_BYTES
             && is_in_one_segment(pending, volume.setup.segment_bytes);
         let result = checker::space_is_decided_early::refused(&checker::Refused {
             may_take_space: matches!(pending.command, Command::Write | Command::WriteZeroes | Command::Trim),
