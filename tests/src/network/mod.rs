@@ -13,8 +13,8 @@ mod pump;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -75,6 +75,8 @@ struct Rules {
 
 /// The proxies, which run in a thread of their own. Dropping this closes all connections.
 pub struct Network {
+    /// Where new proxies listen.
+    ip: Mutex<Ipv4Addr>,
     rules: Arc<watch::Sender<Rules>>,
     runtime: Handle,
     stop: Option<oneshot::Sender<()>>,
@@ -92,13 +94,25 @@ impl Network {
             let _ = runtime.block_on(stopped);
         });
         let rules = Arc::new(watch::Sender::new(Rules::default()));
-        Self { rules, runtime: handle, stop: Some(stop), thread: Some(thread) }
+        Self {
+            ip: Mutex::new(Ipv4Addr::LOCALHOST),
+            rules,
+            runtime: handle,
+            stop: Some(stop),
+            thread: Some(thread),
+        }
+    }
+
+    /// Gives later proxies another address than their callers have, so that these take them for another machine.
+    pub fn seem_remote(&self) {
+        *self.ip.lock().expect("a lock") = Ipv4Addr::new(127, 0, 0, 2);
     }
 
     /// Starts a proxy for the process that listens at `target`, and returns the proxy's address.
     #[track_caller]
     pub fn proxy(&self, name: &str, target: SocketAddr) -> SocketAddr {
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let listener =
+            std::net::TcpListener::bind((*self.ip.lock().expect("a lock"), 0)).expect("a free port");
         listener.set_nonblocking(true).expect("a socket");
         let address = listener.local_addr().expect("bound");
         let (rules, name) = (self.rules.clone(), name.to_owned());
