@@ -132,7 +132,7 @@ impl<'a> Session<'a> {
             tokio::select! {
                 biased;
                 () = self.client.room() => {}
-                // Only reads are postponed. The changes behind them have arrived, and are still made.
+                // Only reads are postponed. The changes behind them are taken until a failed send ends the session.
                 () = self.vanished(), if self.client.has_postponed() => {
                     self.client.drop_postponed();
                     self.has_vanished = true;
