@@ -32,13 +32,9 @@ pub enum Error {
         /// How that shows.
         why: &'static str,
     },
-    /// An object was written by a later release.
-    #[error(
-        "the object {object} has format {version}, but this version of Quoin only knows format {VERSION}"
-    )]
+    /// A later release has written to the repository.
+    #[error("the repository has format {version}, but this version of Quoin only knows format {VERSION}")]
     Newer {
-        /// Its name.
-        object: String,
         /// Its format.
         version: u16,
     },

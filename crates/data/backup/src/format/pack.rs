@@ -39,9 +39,7 @@ impl Contents {
 /// Checks that every byte of a pack is as it was written.
 pub(crate) fn verify(opener: &Opener, kind: Kind, object: &[u8]) -> Result<(), Error> {
     let cut_off = || Error::damaged(&opener.name, "its end is wrong");
-    // A pack never has a newer format than the head that names it.
-    seal::body(&opener.name, kind, object)
-        .map_err(|_| Error::damaged(&opener.name, "its header is wrong"))?;
+    seal::body(&opener.name, kind, object)?;
     let (rest, length) = object.split_last_chunk::<4>().ok_or_else(cut_off)?;
     let start = rest.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or_else(cut_off)?;
     let contents = opener.open_up_to(start, &rest[start..], CONTENTS_BYTES_MAX)?;

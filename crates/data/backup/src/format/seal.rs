@@ -35,14 +35,15 @@ fn associated(kind: Kind) -> Aad<Vec<u8>> {
     Aad::from(header(kind)[..covered].to_vec())
 }
 
-/// Checks the header of an object, and returns what follows it.
+/// Checks the header of an object, and returns what follows it. Only `format` can say that a later release has written to
+/// the repository. In any other object, a higher number may be damage.
 pub(crate) fn body<'a>(name: &str, kind: Kind, object: &'a [u8]) -> Result<&'a [u8], Error> {
     let found = object
         .split_first_chunk::<HEADER_BYTES>()
         .filter(|(found, _)| found[..VERSION_AT] == header(kind)[..VERSION_AT]);
     match found.map(|(found, body)| (u16::from_le_bytes([found[VERSION_AT], found[VERSION_AT + 1]]), body)) {
         Some((VERSION, body)) => Ok(body),
-        Some((version, _)) if version > VERSION => Err(Error::Newer { object: name.to_owned(), version }),
+        Some((version, _)) if version > VERSION && kind == Kind::Format => Err(Error::Newer { version }),
         _ => Err(Error::damaged(name, "its header is wrong")),
     }
 }
@@ -173,14 +174,7 @@ impl Opener {
 
     /// Opens an object that consists of one piece.
     pub(crate) fn open_whole(&self, object: &[u8]) -> Result<Vec<u8>, Error> {
-        match body(&self.name, self.kind, object) {
-            Ok(piece) => self.open(HEADER_BYTES, piece).map(Vec::from),
-            // The tag covers the header as it was written. So if it fits ours, a bit of the version has flipped.
-            Err(Error::Newer { .. }) if self.open(HEADER_BYTES, &object[HEADER_BYTES..]).is_ok() => {
-                Err(Error::damaged(&self.name, "its header is wrong"))
-            }
-            Err(error) => Err(error),
-        }
+        self.open(HEADER_BYTES, body(&self.name, self.kind, object)?).map(Vec::from)
     }
 }
 

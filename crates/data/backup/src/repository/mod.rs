@@ -12,7 +12,7 @@ use crate::format::head::{BACKUPS_MAX, Backup, Head};
 use crate::format::keys::{Hash, Hasher, Key};
 use crate::format::manifest::Manifest;
 use crate::format::names::{self, JobId, Series};
-use crate::format::seal::{HEADER_BYTES, OVERHEAD_BYTES, Opener, Sealer};
+use crate::format::seal::{self, HEADER_BYTES, OVERHEAD_BYTES, Opener, Sealer};
 use crate::format::usage::Usage;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -305,7 +305,12 @@ impl Repository {
         decode: impl FnOnce(&[u8]) -> Option<T>,
     ) -> Result<T, Error> {
         let opener = Opener::new(self.key(), series.object(kind, id), kind);
-        let content = opener.open_whole(&self.bucket.get(&opener.name, whole(kind)).await?)?;
+        let object = self.bucket.get(&opener.name, whole(kind)).await?;
+        if seal::body(&opener.name, kind, &object).is_err() {
+            // It is not damaged if a later release has raised the repository's format since we opened it.
+            self.confirm().await?;
+        }
+        let content = opener.open_whole(&object)?;
         decode(&content).ok_or_else(|| Error::damaged(&opener.name, "its content is invalid"))
     }
 

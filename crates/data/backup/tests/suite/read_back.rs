@@ -60,6 +60,20 @@ fn any_flipped_bit_is_found_and_the_next_backup_does_not_depend_on_it() {
 }
 
 #[test]
+fn damage_that_also_raises_the_format_of_an_object_is_not_taken_for_a_later_version() {
+    let (rig, ..) = scattered();
+    for name in needed(&rig) {
+        let (mut rig, volume, _) = scattered();
+        rig.alter(&name, |bytes| bytes[10..30].fill(7));
+        let damage = part(&mut rig, "", true).unwrap().damage.unwrap_or_else(|| panic!("{name}"));
+        assert!(damage.cause.contains(&name), "{damage:?}");
+        note(&mut rig, &damage);
+        let next = rig.back_up(&volume);
+        assert!(!rig.verify(&next, &volume).unwrap().contains(&name), "{name}");
+    }
+}
+
+#[test]
 fn the_next_backup_uses_no_pack_that_a_lost_usage_has_kept_from_being_read() {
     let (mut rig, volume, _) = scattered();
     for folder in ["usage/", "data/"] {

@@ -27,7 +27,7 @@ fn a_wrong_key_is_told_from_a_damaged_one_and_from_a_newer_format() {
         assert!(matches!(open(&mut rig, &key_file()), Err(Error::Damaged { .. })));
     }
     rig.alter("format", |bytes| bytes[10] = 2);
-    let (newer, volume) = (Error::Newer { object: "format".to_owned(), version: 2 }, Model::new(MIB, MIB));
+    let (newer, volume) = (Error::Newer { version: 2 }, Model::new(MIB, MIB));
     assert_eq!(open(&mut rig, &key_file()), Err(newer.clone()));
     assert_eq!(rig.attempt(&volume, &volume.subject(), &Progress::default()), Err(newer));
     rig.store.objects.clear();
