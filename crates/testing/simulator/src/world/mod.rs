@@ -72,9 +72,9 @@ use operator::Inquiry;
 use plan::ActivePlan;
 use quoin_cluster_manager::member::{Answer, Greeted, OutboundMessage};
 use quoin_types::random::Random;
-use quoin_types::{NodeId, VolumeId};
+use quoin_types::{ExtentIndex, NodeId, ReplicaId, VolumeId};
 use sources::Clones;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use visitor::Visitor;
 use volumes::UsedVolume;
 
@@ -221,6 +221,8 @@ pub(crate) struct World {
     pub(crate) entries_rotted: u64,
     /// The entries that were given another checksum.
     wrong_checksums: Vec<(rot::Place, rot::StoredEntry)>,
+    /// The bits that were flipped in entries, each as its byte and mask.
+    flipped_bits: BTreeSet<(ReplicaId, ExtentIndex, usize, u8)>,
     /// Whether each machine has power, and the number of its boot.
     machines: Vec<(bool, u64)>,
     pub(crate) disk_random: Random,
@@ -283,6 +285,7 @@ impl World {
             last_reader: None,
             entries_rotted: 0,
             wrong_checksums: Vec::new(),
+            flipped_bits: BTreeSet::new(),
             machines: vec![(true, 1); machines],
             disk_random: Random::split(seed, 4),
             fault_random: Random::split(seed, 5),

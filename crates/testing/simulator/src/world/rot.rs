@@ -256,7 +256,15 @@ impl World {
         let next = self.stored_entry(Place { extent: place.extent.next(), ..place });
         match next.filter(|next| *next != StoredEntry::UNWRITTEN && self.fault_random.one_in(4)) {
             Some(misplaced) => entry = misplaced,
-            None => entry.0[self.fault_random.index(ENTRY_BYTES as usize)] ^= 1 << self.fault_random.below(8),
+            None => {
+                let bit = 1 << self.fault_random.below(8);
+                let at = self.fault_random.index(ENTRY_BYTES as usize);
+                // A second flip would undo the damage, and bring back an entry whose slot has been given away.
+                if !self.flipped_bits.insert((place.replica, place.extent, at, bit)) {
+                    return false;
+                }
+                entry.0[at] ^= bit;
+            }
         }
         self.note_damage(place, place.offset..place.offset + EXTENT_BYTES);
         self.replace_entry(place, &entry)
