@@ -44,8 +44,11 @@ impl Default for Locks {
 }
 
 impl Locks {
-    fn managers_answer(&self) -> bool {
-        self.answered_at.get().is_some_and(|at| clock::now().since(at) < OPEN_MAX / 4)
+    /// The reason for a client that has waited in vain, if that is the queue here and not the managers.
+    pub(super) fn congestion(&self) -> Option<&'static str> {
+        let managers_answer = self.answered_at.get().is_some_and(|at| clock::now().since(at) < OPEN_MAX / 4);
+        (managers_answer && self.calls.available_permits() == 0)
+            .then_some("the gateway is busy attaching other volumes; try again later")
     }
 
     fn of(&self, name: String) -> Arc<Mutex<()>> {
@@ -185,8 +188,11 @@ pub(super) async fn open(
             let elsewhere = volume.and_then(|volume| shell.control.borrow().attachment_elsewhere(&volume));
             Err(OpenError { elsewhere, ..error })
         }
-        Err(error) if error.message.starts_with(NO_ANSWER) && gateway.attaching.managers_answer() => {
-            Err(OpenError::new(Unavailable, "the gateway is busy attaching other volumes; try again later"))
+        Err(error)
+            if error.kind == Unavailable
+                && let Some(reason) = gateway.attaching.congestion() =>
+        {
+            Err(OpenError::new(Unavailable, reason))
         }
         Err(error) => Err(error),
     }

@@ -26,7 +26,13 @@ pub(super) async fn find(incoming: &Incoming<'_>, applicant: &Applicant) -> (Out
     incoming.permit.set_stranger(false);
     let found = timeout(LOGIN_WAIT_MAX, run(incoming, &mut locator)).await;
     incoming.permit.set_stranger(true);
-    found.unwrap_or_else(|_| (locator.timed_out(), None))
+    found.unwrap_or_else(|_| {
+        let congestion = incoming.gateway.attaching.congestion();
+        (
+            congestion.map_or_else(|| locator.timed_out(), |reason| Outcome::Unavailable(reason.to_owned())),
+            None,
+        )
+    })
 }
 
 async fn run(incoming: &Incoming<'_>, locator: &mut Locator) -> (Outcome, Option<Attachment>) {
