@@ -19,7 +19,8 @@ const NAMES: [(u32, &str); 10] = [
     (0x6969, "nfs"),
     (0x6573_5546, "fuse"),
 ];
-const SUPPORTED: [&str; 2] = ["ext4", "xfs"];
+/// These always overwrite allocated blocks in place.
+const IN_PLACE: [&str; 2] = ["ext4", "xfs"];
 /// These write every change to a new place, and no flag of a file reliably stops that.
 pub const ALWAYS_COPYING: [&str; 2] = ["zfs", "bcachefs"];
 const BTRFS: &str = "btrfs";
@@ -49,8 +50,13 @@ impl Filesystem {
     }
 
     /// Whether it is known to overwrite allocated blocks in place, which the disk engine relies on when space runs out.
+    /// btrfs does that for the files that the engine creates.
     pub fn is_supported(&self) -> bool {
-        SUPPORTED.contains(&self.name.as_str())
+        self.is_always_in_place() || self.name == BTRFS
+    }
+
+    pub(crate) fn is_always_in_place(&self) -> bool {
+        IN_PLACE.contains(&self.name.as_str())
     }
 }
 
@@ -77,6 +83,6 @@ pub(crate) fn mount_id(path: &Path) -> Option<NonZeroU32> {
     let link = fs::read_link(format!("/sys/dev/block/{}:{}", major(device), minor(device))).ok()?;
     let name = link.file_name()?;
     let found =
-        SUPPORTED.iter().find_map(|kind| fs::metadata(Path::new("/sys/fs").join(kind).join(name)).ok())?;
+        IN_PLACE.iter().find_map(|kind| fs::metadata(Path::new("/sys/fs").join(kind).join(name)).ok())?;
     NonZeroU32::new(found.ino() as u32)
 }

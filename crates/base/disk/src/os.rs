@@ -132,7 +132,7 @@ impl Dir for OsDir {
 
     fn queueing(&self) -> Queueing {
         // Others may block in spite of the queue, or fail to drop a page that is read during a direct write.
-        if self.filesystem().is_ok_and(|filesystem| filesystem.is_supported()) {
+        if self.filesystem().is_ok_and(|filesystem| filesystem.is_always_in_place()) {
             Queueing::Kernel
         } else {
             Queueing::Unsupported

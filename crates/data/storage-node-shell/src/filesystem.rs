@@ -21,7 +21,7 @@ pub(super) fn usable_capacity(dir: &OsDir, wanted: u64) -> Result<u64, RunError>
     let filesystem = dir
         .filesystem()
         .map_err(RunError::io(format!("cannot examine the filesystem of {}", dir.path().display())))?;
-    if !filesystem.is_supported() && filesystem.name != "btrfs" {
+    if !filesystem.is_supported() {
         tracing::warn!(
             filesystem = filesystem.name,
             "only ext4, XFS and btrfs are supported; if this filesystem fills up, the node may stop until space is freed"

@@ -47,15 +47,22 @@ impl Machine {
         could_write_in(dir).map_err(|error| {
             let dir = dir.display();
             let hint = match &self.provided {
-                Some(_) if key.starts_with("repositories.") => {
-                    "create it, and run `quoin backup setup`, which lets the unit write there".to_owned()
-                }
                 Some(Provided { unit, .. }) => format!(
                     "create it for the unit's user, and add ReadWritePaths={dir} with `systemctl edit {unit}`"
                 ),
                 None => format!("create it for the user that runs this role: `install -d -o USER {dir}`"),
             };
             Failure::bad_usage(format!("option `{key}`: cannot write in {dir}: {error}")).hint(hint)
+        })
+    }
+
+    /// The directory of a repository. Naming it in the unit would stop the mover while its filesystem fails.
+    pub(super) fn repository(&self, name: &str, dir: &Path) -> Result<(), Failure> {
+        self.directory(&format!("repositories.{name}.url"), dir).map_err(|failure| match self.provided {
+            Some(_) => {
+                failure.hint("create it, and run `quoin backup setup`, which lets the unit write there")
+            }
+            None => failure,
         })
     }
 

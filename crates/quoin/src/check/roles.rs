@@ -116,7 +116,7 @@ impl Check for quoin_mover_shell::Config {
                 (Err(failure), _) if failure.kind == Kind::BadUsage => return Err(failure),
                 // Restores also work from a directory that is read-only, and a missing one may be mounted later.
                 (Ok(()), Location::Directory(dir)) => {
-                    tolerate(machine.directory(&format!("repositories.{name}.url"), dir));
+                    tolerate(machine.repository(name, dir));
                 }
                 (read, _) => tolerate(read),
             }

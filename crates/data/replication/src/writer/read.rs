@@ -460,11 +460,11 @@ impl Segment {
             quoin_types::mark!("read.voter_lacks_earlier_write");
         }
         // O1: asking twice must not flood a link.
-        let is_open = read.is_open();
-        let flooded = self.voters.iter().map(|voter| voter.config.node);
-        let flooded: Vec<NodeId> = flooded
-            .filter(|node| is_open && links.flow(*node).is_some_and(|flow| !flow.has_room_for_late_read()))
-            .collect();
+        let is_flooded = |node: &NodeId| links.flow(*node).is_some_and(|flow| !flow.has_room_for_late_read());
+        let flooded: Vec<NodeId> = match read.is_open() {
+            true => self.voters.iter().map(|voter| voter.config.node).filter(is_flooded).collect(),
+            false => Vec::new(),
+        };
         let may_serve = |voter: &&Voter| {
             voter.is_live()
                 && voter.role().votes()
