@@ -75,6 +75,27 @@ fn the_reads_of_clients_that_have_gone_are_dropped() {
     assert_no_node_was_dropped(&roles);
 }
 
+#[test]
+fn requests_before_a_half_close_or_disc_are_all_answered() {
+    let (_roles, gateway) = on_slow_links();
+    for (fill, sends_disc) in [(8, false), (9, true)] {
+        let mut nbd = Nbd::open(gateway, "v").unwrap();
+        for at in 1..DEPTH {
+            nbd.send(Command::Read(MIB), at << 20, &[]).unwrap();
+        }
+        let write = nbd.send(Command::Write { fua: false }, 0, &[fill; 4096]).unwrap();
+        if sends_disc {
+            nbd.disconnect().unwrap();
+        }
+        nbd.end_writing().unwrap();
+        for _ in 0..DEPTH {
+            let (cookie, answer) = nbd.receive().unwrap();
+            assert!(answer.unwrap() == vec![7; if cookie == write { 0 } else { MIB as usize }]);
+        }
+        assert_eq!(Nbd::open(gateway, "v").unwrap().read(0, 4096).unwrap(), [fill; 4096]);
+    }
+}
+
 /// One after another, most would wait longer than a gateway waits for the managers.
 #[test]
 fn volumes_attach_together() {

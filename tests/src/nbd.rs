@@ -291,6 +291,11 @@ impl Nbd {
         }
     }
 
+    /// Sends `DISC`. Answers still arrive.
+    pub fn disconnect(&mut self) -> io::Result<()> {
+        self.stream.write_all(&[&REQUEST_MAGIC.to_be_bytes()[..], &[0, 0, 0, 2], &[0; 20]].concat())
+    }
+
     /// Closes the sending side of the connection. Answers still arrive.
     pub fn end_writing(&self) -> io::Result<()> {
         self.stream.shutdown(Shutdown::Write)

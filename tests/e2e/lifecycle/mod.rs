@@ -3,6 +3,7 @@
 
 mod boots;
 mod database;
+mod disks;
 mod mounts;
 
 use quoin_e2e::files::package;

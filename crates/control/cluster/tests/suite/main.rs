@@ -4,6 +4,7 @@ mod changes;
 mod events;
 mod health;
 mod invariants;
+mod io_limits;
 mod limits;
 mod lineage;
 mod machines;
