@@ -53,12 +53,16 @@ pub(super) fn write(prefix: &Path, contents: &Contents, zsh: &str) -> Result<(),
     copy(&sources.join("deploy/systemd"), &prefix.join("lib/systemd/system"), 0o644)?;
     copy(&sources.join("deploy/udev"), &prefix.join("lib/udev/rules.d"), 0o644)?;
     copy(&sources.join("deploy/firewalld"), &prefix.join("lib/firewalld/services"), 0o644)?;
-    for (name, dir) in [
-        ("mount.quoin", "sbin"),
-        ("quoin-fstab-generator", "lib/systemd/system-generators"),
-        ("start-nodes-on", "lib/quoin"),
-    ] {
-        copy(&sources.join("deploy/fstab").join(name), &prefix.join(dir).join(name), 0o755)?;
+    // The sources may be those of the last release, which has other scripts.
+    let scripts = sources.join("deploy/fstab");
+    for script in fs::read_dir(&scripts).map_err(workspace::at(&scripts))? {
+        let name = script.map_err(workspace::at(&scripts))?.file_name();
+        let dir = match name.to_str() {
+            Some("mount.quoin") => "sbin",
+            Some("quoin-fstab-generator") => "lib/systemd/system-generators",
+            _ => "lib/quoin",
+        };
+        copy(&scripts.join(&name), &prefix.join(dir).join(&name), 0o755)?;
     }
     let documents = share.join("doc/quoin");
     DOCUMENTS.iter().try_for_each(|name| copy(&sources.join(name), &documents.join(name), 0o644))?;
