@@ -25,6 +25,8 @@ use tonic::{Code, Status};
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 /// How long the last heartbeat may take.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
+/// The same if it reports a failed disk. The machine is busy with errors then, and nobody else can name the cause.
+const FAILURE_REPORT_MAX: Duration = Duration::from_secs(3);
 
 /// Talks to the cluster managers until the node stops.
 pub(super) async fn run(
@@ -144,10 +146,11 @@ async fn send_last(shell: &Shell, mut last: NodeHeartbeatRequest) {
     if shell.place.has_vanished() {
         "has disappeared".clone_into(&mut last.disk_failure);
     }
-    let call = shell.managers.heartbeat(GOODBYE_MAX, async |mut client| {
-        Ok(client.node_heartbeat(last.clone()).await?.into_inner())
-    });
-    if !matches!(tokio::time::timeout(GOODBYE_MAX, call).await, Ok(Ok(_))) {
+    let limit = if last.disk_failure.is_empty() { GOODBYE_MAX } else { FAILURE_REPORT_MAX };
+    let call = shell
+        .managers
+        .heartbeat(limit, async |mut client| Ok(client.node_heartbeat(last.clone()).await?.into_inner()));
+    if !matches!(tokio::time::timeout(limit, call).await, Ok(Ok(_))) {
         tracing::debug!("could not tell any cluster manager that this node stops");
     }
 }
