@@ -14,7 +14,7 @@ const CHAP_SECRET: &str = "replace-me-one";
 const WEBHOOK_SECRET: &str = "hooks/T0123";
 const SHARED_KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e7ff";
 /// The packaged units that only run for a moment, or only with the kernel's NBD driver.
-const UNITS_AT_REST: &str = "quoin-alerts.service quoin-attach@.service";
+const UNITS_AT_REST: &str = "quoin-alerts.service quoin-attach@.service quoin-disk@.service";
 
 fn fill(machine: &Machine, uri: &str) {
     machine.sh(&format!("yes {TEXT} | head -c 1M >data")).ok();
