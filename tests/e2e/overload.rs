@@ -58,7 +58,7 @@ fn a_deep_queue_on_slow_links_costs_no_storage_node_its_session() {
 
 #[test]
 fn the_reads_of_clients_that_have_gone_are_dropped() {
-    const CLIENTS: u64 = 20;
+    const CLIENTS: u64 = 200;
     let (roles, gateway) = on_slow_links();
     (0..CLIENTS).for_each(|_| drop(ask_for_everything(gateway)));
     // These queue behind all reads that were not dropped.
@@ -71,7 +71,8 @@ fn the_reads_of_clients_that_have_gone_are_dropped() {
         let mib = (read("same_machine")? + read("other_machine")?) as u64 >> 20;
         if mib >= DEPTH { Ok(mib) } else { Err(format!("{mib} MiB")) }
     });
-    assert!(read_mib < CLIENTS * DEPTH / 4, "{read_mib} MiB were read");
+    // Not even their first reads may be finished.
+    assert!(read_mib < DEPTH + CLIENTS / 4, "{read_mib} MiB were read");
     assert_no_node_was_dropped(&roles);
 }
 

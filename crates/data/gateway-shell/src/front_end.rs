@@ -347,11 +347,6 @@ impl Client {
         self.send_last().await
     }
 
-    /// Forgets the requests that wait for room.
-    pub(super) fn drop_postponed(&self) {
-        self.postponed.borrow_mut().clear();
-    }
-
     /// Sends what is queued. A client that does not fetch its answers must not delay the next gateway for the others.
     pub(super) async fn send_last(&self) -> Result<(), Ended> {
         match tokio::time::timeout(LEAVE_MAX, self.link.outbox.drain()).await {

@@ -236,16 +236,15 @@ impl Stream {
     /// Waits until the kernel knows that the peer no longer reads. A peer that has only closed its writing side is
     /// still there.
     pub async fn hung_up(&self) {
-        loop {
-            let ready = match &self.kind {
-                Kind::Tcp(stream) => stream.ready(Interest::WRITABLE).await,
-                Kind::Unix(stream) => stream.ready(Interest::WRITABLE).await,
-            };
-            if ready.is_err() || ready.is_ok_and(|ready| ready.is_write_closed()) {
+        let ready = async |interest| match &self.kind {
+            Kind::Tcp(stream) => stream.ready(interest).await,
+            Kind::Unix(stream) => stream.ready(interest).await,
+        };
+        while ready(Interest::WRITABLE).await.is_ok_and(|ready| !ready.is_write_closed()) {
+            // A socket with room is always ready, so only a reset is an event that can be waited for.
+            if tokio::time::timeout(LOOK_AGAIN, ready(Interest::ERROR)).await.is_ok() {
                 return;
             }
-            // A socket with room is always ready, so there is no event to wait for.
-            tokio::time::sleep(LOOK_AGAIN).await;
         }
     }
 

@@ -6,7 +6,7 @@ use crate::front_end::{Client, Ended, READ_BYTES, Tag};
 use crate::socket::ClientSocket;
 use bytes::{BufMut, BytesMut};
 use quoin_gateway::nbd::{self, Sink};
-use quoin_nbd::{Operation, ProtocolError, Received, Transmission};
+use quoin_nbd::{ProtocolError, Received, Transmission};
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
 use quoin_transport::seldom;
 use std::io;
@@ -27,8 +27,6 @@ pub(super) struct Session<'a> {
     arriving: Option<Chunk>,
     /// Whether the input has grown for a very large write. An idle connection would keep that memory for good.
     has_grown: bool,
-    /// Whether nobody takes answers any more.
-    has_vanished: bool,
 }
 
 impl<'a> Session<'a> {
@@ -39,16 +37,7 @@ impl<'a> Session<'a> {
         transmission: Transmission,
         answers: &'a Answers,
     ) -> Self {
-        Self {
-            shell,
-            socket,
-            client,
-            transmission,
-            answers,
-            arriving: None,
-            has_grown: false,
-            has_vanished: false,
-        }
+        Self { shell, socket, client, transmission, answers, arriving: None, has_grown: false }
     }
 
     pub(super) async fn run(&mut self, input: &mut BytesMut) -> Result<(), Ended> {
@@ -69,10 +58,15 @@ impl<'a> Session<'a> {
 
     /// Sends the last answers, unless the client has gone.
     async fn leave(&self) -> Result<(), Ended> {
+        self.unless_vanished(self.client.leave()).await.unwrap_or(Ok(()))
+    }
+
+    /// Waits for something, but no longer than the client takes answers.
+    async fn unless_vanished<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            left = self.client.leave() => left,
-            () = self.vanished() => Ok(()),
+            done = wait => Some(done),
+            () = self.vanished() => None,
         }
     }
 
@@ -101,8 +95,6 @@ impl<'a> Session<'a> {
                 && let Some(received) = self.next_request(input)?
             {
                 match received {
-                    Received::Request(request)
-                        if self.has_vanished && matches!(request.operation, Operation::Read { .. }) => {}
                     Received::Request(request) => {
                         let (operation, reply_to) = nbd::begin(request);
                         let tag = Tag(self.answers.requests.borrow_mut().insert(reply_to));
@@ -129,16 +121,7 @@ impl<'a> Session<'a> {
     /// Waits until a request can be taken, or more bytes have arrived. `false`: no more will come.
     async fn receive(&mut self, input: &mut BytesMut) -> io::Result<bool> {
         if !self.client.may_submit() {
-            tokio::select! {
-                biased;
-                () = self.client.room() => {}
-                // Only reads are postponed. The changes behind them are taken until a failed send ends the session.
-                () = self.vanished(), if self.client.has_postponed() => {
-                    self.client.drop_postponed();
-                    self.has_vanished = true;
-                }
-            }
-            return Ok(true);
+            return Ok(self.unless_vanished(self.client.room()).await.is_some());
         }
         let missing = self.transmission.missing(input);
         if missing == 0 || self.arriving.as_ref().is_some_and(Chunk::is_full) {
@@ -149,7 +132,9 @@ impl<'a> Session<'a> {
         if std::mem::replace(&mut self.has_grown, is_large) && !is_large {
             *input = BytesMut::from(&input[..]);
         }
-        self.client.room_to_receive(input.len() + missing).await;
+        if self.unless_vanished(self.client.room_to_receive(input.len() + missing)).await.is_none() {
+            return Ok(false);
+        }
         self.begin_landing(input);
         let read = match &mut self.arriving {
             None => self.socket.fill(input, missing.max(READ_BYTES)).await?,
