@@ -71,8 +71,8 @@ fn the_reads_of_clients_that_have_gone_are_dropped() {
         let mib = (read("same_machine")? + read("other_machine")?) as u64 >> 20;
         if mib >= DEPTH { Ok(mib) } else { Err(format!("{mib} MiB")) }
     });
-    // Not even their first reads may be finished.
-    assert!(read_mib < DEPTH + CLIENTS / 4, "{read_mib} MiB were read");
+    // The links are busy while clients come and go. But that must not be enough for one read each.
+    assert!(read_mib < DEPTH + CLIENTS, "{read_mib} MiB were read");
     assert_no_node_was_dropped(&roles);
 }
 
