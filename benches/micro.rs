@@ -71,7 +71,7 @@ fn write_message(data: &Bytes) -> Message {
         checksums,
         data: data.clone(),
         prefers_journal: false,
-        lost: 0,
+        marks: quoin_wire::Marks::NONE,
     })
 }
 

@@ -43,7 +43,8 @@ fn requests(Target { volume, replica, epoch, snapshot, node, .. }: Target) -> Ve
     let (mode, since) = (ResyncMode::Join, Since::Beginning);
     let write = |lost| {
         let (checksums, data) = (block_checksums(&data), data.clone());
-        Message::Write(Write { replica, epoch, seq, offset, checksums, data, prefers_journal: false, lost })
+        let marks = Marks { lost, others: Others::Kept };
+        Message::Write(Write { replica, epoch, seq, offset, checksums, data, prefers_journal: false, marks })
     };
     vec![
         Message::ReadSnapshot(ReadSnapshot { id, replica, snapshot, offset, length: 4096 }),

@@ -1,9 +1,53 @@
 //! What a replica knows about an extent, apart from its data.
 
-use crate::{BLOCKS_PER_EXTENT, Version};
+use crate::{BLOCKS_PER_EXTENT, EXTENT_BYTES, Version};
 
 /// The checksum of a block of zeros.
 pub const ZERO_BLOCK_CHECKSUM: u32 = 0xc71c_0011;
+
+/// What an entry has as the checksum of a block that its clone still inherits (rule F6). Such a block is in the zero mask,
+/// so the replica itself reads it as zeros. The other blocks in that mask have the checksum 0.
+pub const INHERITED_MARK: u32 = u32::from_le_bytes(*b"INHT");
+
+/// The blocks that an entry marks as inherited, one bit each.
+pub fn inherited_blocks(zero_mask: u16, checksums: &[u32; 16]) -> u16 {
+    let marked = (0..BLOCKS_PER_EXTENT).filter(|block| checksums[*block as usize] == INHERITED_MARK);
+    marked.fold(0, |blocks, block| blocks | 1 << block) & zero_mask
+}
+
+/// What a write within one extent does to the extent's other blocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Others {
+    /// They stay as they are.
+    #[default]
+    Kept,
+    /// They become zeros.
+    Zeroed,
+    /// They are marked as inherited (rule F6).
+    Inherited,
+}
+
+/// What a write records besides its data. A write that has any marks lies within one extent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Marks {
+    /// Those of its blocks that are recorded as lost, whatever its data has there (rule F9). Bit 0 is its first block.
+    pub lost: u16,
+    /// What becomes of the rest of the extent.
+    pub others: Others,
+}
+
+impl Marks {
+    /// Those of an ordinary write.
+    pub const NONE: Self = Self { lost: 0, others: Others::Kept };
+
+    /// The offset and length of what a write of these bytes changes.
+    pub fn changed(self, offset: u64, length: u64) -> (u64, u64) {
+        match self.others {
+            Others::Kept => (offset, length),
+            Others::Zeroed | Others::Inherited => (offset - offset % EXTENT_BYTES, EXTENT_BYTES),
+        }
+    }
+}
 
 /// What a replica cannot supply of an extent (rule L1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -44,7 +88,7 @@ pub struct ExtentInfo {
     pub version: Version,
     /// The blocks that read as zeros, one bit each.
     pub zero_mask: u16,
-    /// The checksums of the other blocks.
+    /// The checksums of the other blocks, and [`INHERITED_MARK`] for those that are inherited.
     pub checksums: [u32; 16],
     /// What is lost.
     pub loss: Loss,
@@ -86,6 +130,7 @@ impl ExtentInfo {
     /// The checksum of the content that a block should have, if that is known.
     fn checksum(&self, block: u32) -> Option<u32> {
         match self.checksums[block as usize] {
+            INHERITED_MARK => Some(INHERITED_MARK),
             _ if self.zero_mask >> block & 1 == 1 => Some(ZERO_BLOCK_CHECKSUM),
             0 if self.loss.blocks >> block & 1 == 1 => None,
             checksum => Some(checksum),

@@ -13,6 +13,11 @@ impl ReleaseNumber {
     /// The oldest one whose programs work with this version's.
     pub const OLDEST: Self = Self { major: 0, minor: 5 };
 
+    /// The release with these numbers.
+    pub const fn new(major: u32, minor: u32) -> Self {
+        Self { major, minor }
+    }
+
     /// The release of a version as programs report it, such as `0.5.0+d345549f`.
     pub fn of(version: &str) -> Option<Self> {
         let mut numbers = version.split('.').map(|number| number.parse().ok());

@@ -212,6 +212,10 @@ async fn heartbeats(gateway: Rc<Gateway>) {
                 if let Some(nearby) = reply.nearby.as_ref().map(Nearby::from) {
                     gateway.shards.tell_all(move |shell| shell.core.borrow_mut().set_nearby(nearby));
                 }
+                let format = reply.disk_format;
+                if format != shell.core.borrow().disk_format() {
+                    gateway.shards.tell_all(move |shell| shell.core.borrow_mut().set_disk_format(format));
+                }
                 report_if_urgent(shell);
                 let orders = shell.control.borrow_mut().take_key_orders(&reply);
                 orders.into_iter().for_each(|order| keys::begin_order(shell, order));

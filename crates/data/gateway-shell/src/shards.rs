@@ -169,9 +169,11 @@ impl Shards {
         let (shared, rules) = (self.shared.clone(), self.first.iscsi.rules());
         let busy_poll = self.first.busy_poll.for_another_thread();
         let nearby = self.first.core.borrow().nearby().clone();
+        let disk_format = self.first.core.borrow().disk_format();
         let serve = async move || {
             let shell = Shell::start(shared, shard, busy_poll, rules);
             shell.core.borrow_mut().set_nearby(nearby);
+            shell.core.borrow_mut().set_disk_format(disk_format);
             spawn_local(manager::pass_news_on(shell.clone()));
             while let Some(message) = messages.recv().await {
                 let shell = shell.clone();

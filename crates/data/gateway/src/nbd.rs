@@ -139,7 +139,7 @@ fn read_in_chunks(encoder: ReplyEncoder, cookie: Cookie, pieces: Vec<Bytes>, sin
 
 fn nbd_extent(extent: StatusExtent) -> quoin_nbd::StatusExtent {
     let flags = match extent.state {
-        BlockState::Data | BlockState::Unchanged | BlockState::InPlace => 0,
+        BlockState::Data | BlockState::Unchanged | BlockState::InPlace | BlockState::Inherited => 0,
         BlockState::Zero => status_flag::ZERO,
         BlockState::Hole => status_flag::HOLE | status_flag::ZERO,
         BlockState::Changed => status_flag::CHANGED,

@@ -68,13 +68,6 @@ async fn heartbeats(shell: &Shell, interval: Duration, is_trial: bool, room: &Ro
             Ok(mut reply) => {
                 std::mem::take(&mut reply.questions).iter().for_each(|question| answer(shell, question));
                 let registration = shell.agent.borrow_mut().on_heartbeat_reply(reply);
-                let ordered = shell.agent.borrow().ordered_format();
-                if let Some(format) = ordered {
-                    shell.event(|node, _| {
-                        node.on_disk_format(format);
-                        Ok(())
-                    });
-                }
                 if let Some(registration) = registration
                     && let Err(error) = register_again(shell, &registration).await
                 {

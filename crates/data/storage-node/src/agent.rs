@@ -6,7 +6,7 @@ use crate::space_reports::SpaceReports;
 use quoin_api::v1::{
     DiskErrors, HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest,
 };
-use quoin_store::{DiskFormat, Engine, Unopened};
+use quoin_store::{Engine, Unopened};
 use quoin_types::{BootId, Moment, ReplicaId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -161,11 +161,6 @@ impl Agent {
     /// Whether the next heartbeat is to have the disk's inventory (rule C10).
     pub fn is_asked_for_inventory(&self) -> bool {
         self.last_reply.wants_inventory
-    }
-
-    /// The format that the last reply has ordered for the node's disk, if any. Pass it to [`Node::on_disk_format`].
-    pub fn ordered_format(&self) -> Option<DiskFormat> {
-        DiskFormat::numbered(self.last_reply.disk_format)
     }
 
     /// The last heartbeat, after which nothing new is placed on the node.

@@ -40,8 +40,6 @@ pub struct Engine {
     pub(crate) identity: Identity,
     /// E8: the format that the superblock durably names. It is never below [`DiskFormat::BASE`].
     pub(crate) format: DiskFormat,
-    /// The format that the next apply job gives the disk, if that is a newer one.
-    pub(crate) wanted_format: DiskFormat,
     pub(crate) salt: Salt,
     /// The data file. It lacks the blocks that `write_back` still holds, so reads go through that.
     pub(crate) data: Arc<dyn File>,

@@ -203,7 +203,7 @@ mod tests {
             checksums: quoin_wire::block_checksums(&data),
             data: Bytes::from(data),
             prefers_journal: false,
-            lost: 0,
+            marks: quoin_wire::Marks::NONE,
         });
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);

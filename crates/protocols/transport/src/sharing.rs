@@ -405,7 +405,7 @@ mod tests {
             checksums,
             data,
             prefers_journal: false,
-            lost: 0,
+            marks: quoin_wire::Marks::NONE,
         })
     }
 

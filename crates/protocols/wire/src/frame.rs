@@ -6,7 +6,7 @@ use crate::message::*;
 use crate::reader::{Changes, ChangesReply, ReadSnapshot};
 use bytes::{BufMut, Bytes, BytesMut};
 use quoin_types::block::{BlockRun, BlockState};
-use quoin_types::extent::Loss;
+use quoin_types::extent::{Loss, Marks, Others, inherited_blocks};
 use quoin_types::limits::{BLOCK_RUNS_MAX, ERASE_BYTES_MAX, READ_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{
     BLOCK_BYTES, BootId, ClusterId, DiskId, EXTENT_BYTES, Epoch, ExtentIndex, Generation, InstanceId, NodeId,
@@ -94,7 +94,8 @@ pub(crate) mod kind {
     pub(super) const COMPARE: u8 = 39;
     pub(super) const COMPARE_REPLY: u8 = 40;
     pub(super) const DISTRUST: u8 = 41;
-    pub(super) const WRITE_WITH_LOSS: u8 = 42;
+    pub(super) const WRITE_WITH_MARKS: u8 = 42;
+    pub(super) const FETCH_REPLY_WITH_MARKS: u8 = 43;
 }
 
 /// Appends a message's header and meta to `out`. Returns the data to send behind them; it may be empty.
@@ -356,10 +357,15 @@ fn put_start_epoch(start: &StartEpoch, out: &mut BytesMut) -> u8 {
 fn put_write(write: &Write, out: &mut BytesMut) -> (u8, Bytes) {
     out.numbers([write.replica.0, write.epoch.0, write.seq.0, write.offset]);
     out.list(&write.checksums, |out, sum| out.put_u32_le(*sum));
-    // A field would not do, because a node that ignores it would serve the data that stands in for the lost blocks.
-    if write.lost != 0 {
-        out.put_u16_le(write.lost);
-        return (kind::WRITE_WITH_LOSS, write.data.clone());
+    // A field would not do, because a node that ignores it would serve wrong data.
+    if write.marks != Marks::NONE {
+        out.put_u16_le(write.marks.lost);
+        out.put_u8(match write.marks.others {
+            Others::Kept => 0,
+            Others::Zeroed => 1,
+            Others::Inherited => 2,
+        });
+        return (kind::WRITE_WITH_MARKS, write.data.clone());
     }
     if write.prefers_journal {
         out.flag(true);
@@ -474,6 +480,7 @@ pub(crate) fn put_block_runs(runs: &[BlockRun], out: &mut BytesMut) {
             BlockState::Changed => 3,
             BlockState::Unchanged => 4,
             BlockState::InPlace => 5,
+            BlockState::Inherited => 6,
         });
     });
 }
@@ -565,7 +572,10 @@ fn put_fetch_reply(reply: &FetchReply, out: &mut BytesMut) -> (u8, Bytes) {
             out.flag(fetched.loss.is_version_unknown);
         }
     });
-    (kind::FETCH_REPLY, reply.result.as_ref().map(|fetched| fetched.data.clone()).unwrap_or_default())
+    let Ok(fetched) = &reply.result else { return (kind::FETCH_REPLY, Bytes::new()) };
+    // A node that does not know the marks would store zeros in their place.
+    let has_marks = inherited_blocks(fetched.zero_mask, &fetched.checksums) != 0;
+    (if has_marks { kind::FETCH_REPLY_WITH_MARKS } else { kind::FETCH_REPLY }, fetched.data.clone())
 }
 
 pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<Message, FrameError> {
@@ -574,10 +584,11 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
         && !matches!(
             kind,
             kind::WRITE
-                | kind::WRITE_WITH_LOSS
+                | kind::WRITE_WITH_MARKS
                 | kind::READ_REPLY
                 | kind::READ_SNAPSHOT_REPLY
                 | kind::FETCH_REPLY
+                | kind::FETCH_REPLY_WITH_MARKS
         )
     {
         return Err(FrameError::Value("amount of data"));
@@ -587,7 +598,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             let write = get_write(f, data)?;
             Message::Write(Write { prefers_journal: !f.is_empty() && f.flag()?, ..write })
         }
-        kind::WRITE_WITH_LOSS => Message::Write(get_write_with_loss(f, data)?),
+        kind::WRITE_WITH_MARKS => Message::Write(get_write_with_marks(f, data)?),
         kind::ZERO => Message::Zero(get_zero(f)?),
         kind::ERASE => Message::Erase(get_erase(f)?),
         kind::WRITE_ZEROS => Message::WriteZeros(get_write_zeros(f)?),
@@ -685,7 +696,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             result: f.result(|f| Ok((f.seq()?, f.list(4, |f| f.u32().map(ExtentIndex))?)))?,
         }),
         kind::FETCH => Message::Fetch(get_fetch(f)?),
-        kind::FETCH_REPLY => Message::FetchReply(get_fetch_reply(f, data)?),
+        kind::FETCH_REPLY | kind::FETCH_REPLY_WITH_MARKS => Message::FetchReply(get_fetch_reply(f, data)?),
         kind::BLOCK_STATUS => Message::BlockStatus(get_block_status(f)?),
         kind::BLOCK_STATUS_REPLY => Message::BlockStatusReply(BlockStatusReply {
             id: f.u64()?,
@@ -735,7 +746,7 @@ fn get_write(f: &mut Fields, data: Bytes) -> Result<Write, FrameError> {
         checksums: f.list(4, Fields::u32)?,
         data,
         prefers_journal: false,
-        lost: 0,
+        marks: Marks::NONE,
     };
     check_blocks(write.offset, write.data.len() as u64)?;
     if write.data.is_empty() || write.checksums.len() as u64 * BLOCK_BYTES != write.data.len() as u64 {
@@ -744,14 +755,20 @@ fn get_write(f: &mut Fields, data: Bytes) -> Result<Write, FrameError> {
     Ok(write)
 }
 
-fn get_write_with_loss(f: &mut Fields, data: Bytes) -> Result<Write, FrameError> {
+fn get_write_with_marks(f: &mut Fields, data: Bytes) -> Result<Write, FrameError> {
     let write = get_write(f, data)?;
     let lost = f.u16()?;
-    let is_one_extent = write.offset.is_multiple_of(EXTENT_BYTES) && write.data.len() as u64 <= EXTENT_BYTES;
-    if !is_one_extent || lost == 0 || lost.ilog2() as usize >= write.checksums.len() {
-        return Err(FrameError::Value("lost blocks"));
+    let others = match f.u8()? {
+        0 => Others::Kept,
+        1 => Others::Zeroed,
+        2 => Others::Inherited,
+        _ => return Err(FrameError::Value("marks")),
+    };
+    let is_one_extent = write.offset % EXTENT_BYTES + write.data.len() as u64 <= EXTENT_BYTES;
+    if !is_one_extent || lost.checked_ilog2().is_some_and(|last| last as usize >= write.checksums.len()) {
+        return Err(FrameError::Value("marks"));
     }
-    Ok(Write { lost, ..write })
+    Ok(Write { marks: Marks { lost, others }, ..write })
 }
 
 fn get_zero(f: &mut Fields) -> Result<Zero, FrameError> {
@@ -870,6 +887,7 @@ pub(crate) fn get_block_runs(f: &mut Fields) -> Result<Vec<BlockRun>, FrameError
             3 => BlockState::Changed,
             4 => BlockState::Unchanged,
             5 => BlockState::InPlace,
+            6 => BlockState::Inherited,
             _ => return Err(FrameError::Value("block state")),
         };
         Ok(BlockRun { blocks, state })

@@ -21,7 +21,7 @@ pub use compare::{Compare, CompareReply, Compared, Digest, Distrust, Question};
 pub use decoder::{Decoder, Frame, Head};
 pub use frame::{DATA_BYTES_MAX, FrameError, HEADER_BYTES, encode, encode_lending, encode_returned};
 pub use message::*;
-pub use quoin_types::extent::ZERO_BLOCK_CHECKSUM;
+pub use quoin_types::extent::{Marks, Others, ZERO_BLOCK_CHECKSUM};
 pub use reader::{ChangedBlocks, Changes, ChangesReply, READER_BYTES_MAX, ReadSnapshot, Since, Subject};
 
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use crate::compare::{Compare, CompareReply, Distrust};
 use crate::reader::{Changes, ChangesReply, ReadSnapshot};
 use bytes::Bytes;
 use quoin_types::block::{BlockRun, is_zeros};
-use quoin_types::extent::{ExtentInfo, Loss};
+use quoin_types::extent::{ExtentInfo, Loss, Marks};
 #[cfg(doc)]
 use quoin_types::limits::WRITE_BYTES_MAX;
 use quoin_types::{
@@ -304,16 +304,21 @@ pub struct Write {
     pub data: Bytes,
     /// A hint that it belongs to a commit and not to a stream, so even whole extents should go through the journal.
     pub prefers_journal: bool,
-    /// The blocks to record as lost, one bit each, whatever `data` has there (rule F9). If there are any, the write
-    /// replaces one whole extent, and what it does not cover of that becomes zeros.
-    pub lost: u16,
+    /// What it records besides the data.
+    pub marks: Marks,
 }
 
 impl Write {
+    /// The offset and length of what it changes.
+    pub fn changed(&self) -> (u64, u64) {
+        self.marks.changed(self.offset, self.data.len() as u64)
+    }
+
     /// The same write without its data, if all data is zeros.
     pub fn without_zeros(&self) -> Option<WriteZeros> {
         // For other data, the checksums nearly always decide it.
-        let may_be = self.lost == 0 && self.checksums.iter().all(|checksum| *checksum == ZERO_BLOCK_CHECKSUM);
+        let may_be = self.marks == Marks::NONE
+            && self.checksums.iter().all(|checksum| *checksum == ZERO_BLOCK_CHECKSUM);
         (may_be && is_zeros(&self.data)).then(|| WriteZeros {
             replica: self.replica,
             epoch: self.epoch,
@@ -349,7 +354,7 @@ impl From<WriteZeros> for Write {
             checksums: vec![ZERO_BLOCK_CHECKSUM; (zeros.length / BLOCK_BYTES) as usize],
             data: crate::zeros(zeros.length),
             prefers_journal: false,
-            lost: 0,
+            marks: Marks::NONE,
         }
     }
 }

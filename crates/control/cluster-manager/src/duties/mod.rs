@@ -16,6 +16,7 @@ mod bin;
 mod comparisons;
 mod damage;
 mod disk_errors;
+mod disk_format;
 mod failed;
 mod fault_events;
 mod gateway_events;
@@ -131,6 +132,7 @@ duties! {
     backups: backups::BackupJobs, every Check;
     nearby: nearby::Nearby, every Check;
     hosts: hosts::Hosts, every Heartbeat;
+    disk_format: disk_format::DiskFormat, every Heartbeat;
     upkeep: upkeep::Upkeep, every Heartbeat;
     read_back: read_back::ReadBack, every Heartbeat;
     links: findings::links::Links, every Heartbeat;

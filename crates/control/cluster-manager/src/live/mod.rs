@@ -123,6 +123,7 @@ pub(crate) struct Live {
     key_checks: KeyChecks,
     key_orders: KeyOrders,
     movers: BTreeMap<InstanceId, MoverReport>,
+    disk_format: u32,
     /// By their addresses.
     manager_hosts: BTreeMap<String, Host>,
     filesystems: Filesystems,
@@ -190,6 +191,15 @@ impl Live {
     /// Whether this leader began so recently that some nodes and gateways may still be looking for it.
     pub(crate) fn is_leader_new(&self) -> bool {
         self.led_for <= self.patience() * 2
+    }
+
+    pub(crate) fn hear_disk_format(&mut self, format: u32) {
+        self.disk_format = self.disk_format.max(format);
+    }
+
+    /// The newest format that a storage node has reported for its disk.
+    pub(crate) fn disk_format(&self) -> u32 {
+        self.disk_format
     }
 
     /// Whether something happened within the last three heartbeats.

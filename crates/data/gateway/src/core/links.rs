@@ -65,6 +65,8 @@ pub(super) struct LinkTable {
     pub(super) answer: Option<TimedAnswer>,
     pub(super) has_backlog: bool,
     pub(super) nearby: Nearby,
+    /// E8: the format of disks that the managers allow writes to need.
+    pub(super) disk_format: u32,
     /// By [`Distance`].
     pub(super) read_bytes: [u64; 3],
 }

@@ -16,6 +16,16 @@ pub(super) struct SourceTicket {
 }
 
 impl Core {
+    /// Takes the format of disks that the managers' last heartbeat allows writes to need. Every shard needs it.
+    pub fn set_disk_format(&mut self, format: u32) {
+        self.links.disk_format = format;
+    }
+
+    /// What they have said last.
+    pub fn disk_format(&self) -> u32 {
+        self.links.disk_format
+    }
+
     /// Gives the reader what a volume wants from its source.
     pub(super) fn pass_source_orders(
         &mut self,

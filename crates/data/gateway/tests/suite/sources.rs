@@ -1,10 +1,10 @@
-//! Clones and rollbacks (rules F1–F5) over real storage nodes. Every byte is compared with a plain array.
+//! Clones and rollbacks (rules F1–F6) over real storage nodes. Every byte is compared with a plain array.
 
 use crate::world::World;
 use bytes::Bytes;
 use quoin_gateway::core::{ClientOperation, Reply, SourceSpec, Ticket};
 use quoin_replication::writer::Failure;
-use quoin_store::View;
+use quoin_store::{DiskFormat, View};
 use quoin_types::block::BlockState;
 use quoin_types::random::Random;
 use quoin_types::{BLOCK_BYTES as BLOCK, Durability, EXTENT_BYTES as EXTENT, SnapshotId};
@@ -203,7 +203,10 @@ fn every_byte_is_right_through_clones_rollbacks_and_fills() {
                     run.world.roll_back(to);
                 }
                 5 => run.world.begin_filling(),
-                6 => run.world.restart_gateway(),
+                6 => {
+                    run.world.disk_format = random.pick(&[0, 6, 6]);
+                    run.world.restart_gateway();
+                }
                 7 => run.world.kill_for_a_while(false),
                 8 if run.size() < 16 * EXTENT => {
                     let size_bytes = run.size() + random.between(1, 40) * BLOCK;
@@ -237,6 +240,82 @@ fn a_clone_takes_space_only_for_what_it_changes_and_shows_what_it_inherits() {
     run.world.restart_gateway();
     run.check_all();
     assert_eq!((run.extents_in(BlockState::Hole, None), run.world.allocated_extents()), (vec![2, 6, 7], 1));
+}
+
+impl Run {
+    /// How many bytes the first node has been sent since it started, and the format of its disk.
+    fn sent_and_format(&self) -> (u64, DiskFormat) {
+        let node = self.world.node(0);
+        (node.counters().write_bytes, node.engine().disk_format())
+    }
+}
+
+#[test]
+fn f6_a_small_write_to_a_clone_sends_only_its_own_blocks_once_the_managers_allow_that() {
+    for (allowed, sent, format) in
+        [(6, 5 * BLOCK, DiskFormat::V6), (0, 3 * EXTENT + 5 * BLOCK, DiskFormat::V5)]
+    {
+        let mut run = Run::cloned(1);
+        run.world.disk_format = allowed;
+        run.world.restart_gateway();
+        let (before, _) = run.sent_and_format();
+        run.write(BLOCK..2 * BLOCK, 7);
+        run.write(5 * BLOCK..6 * BLOCK, 8);
+        run.write(2 * EXTENT - BLOCK..2 * EXTENT + 2 * BLOCK, 9);
+        assert_eq!(run.sent_and_format(), (before + sent, format));
+        run.check_all();
+        run.world.restart_gateway();
+        run.check_all();
+        run.check_states(None, &[BlockState::Hole, BlockState::Zero], &[]);
+    }
+}
+
+#[test]
+fn f6_only_the_first_write_to_an_extent_holds_up_the_others() {
+    let mut run = Run::cloned(1);
+    run.write(0..BLOCK, 7);
+    let tickets: Vec<_> =
+        (1..16).map(|block| run.begin_write(&(block * BLOCK..(block + 1) * BLOCK), 8)).collect();
+    assert_eq!(run.world.writes_to(0), tickets.len());
+    tickets.into_iter().for_each(|ticket| assert_eq!(run.world.answer(ticket), Ok(Reply::Done)));
+    run.at(&(BLOCK..EXTENT)).fill(8);
+    run.check_all();
+}
+
+#[test]
+fn f6_inherited_blocks_survive_a_resync_and_end_with_a_trim_or_a_fill() {
+    let mut run = Run::cloned(3);
+    run.world.kill(2, false);
+    (0..4).for_each(|extent| run.write(extent * EXTENT + BLOCK..extent * EXTENT + 2 * BLOCK, 9));
+    run.trim(EXTENT..2 * EXTENT);
+    run.trim(2 * EXTENT + BLOCK..2 * EXTENT + 3 * BLOCK);
+    // The next gateway has none of these writes in memory, so the copy has to pull them.
+    run.world.restart_gateway();
+    run.world.start(2);
+    run.world.until("the copy to be in sync", World::is_in_sync);
+    assert_eq!(run.world.node(2).engine().disk_format(), DiskFormat::V6);
+    for node in 0..3 {
+        run.world.kill(node, false);
+        run.world.restart_gateway();
+        run.check_all();
+        run.world.start(node);
+        run.world.until("the copy to be back", World::is_in_sync);
+    }
+    run.fill();
+    run.world.show_source(None);
+    run.check_all();
+}
+
+#[test]
+fn f9_a_fill_around_a_lost_block_keeps_what_the_clone_has_written() {
+    let (mut run, source) = Run::with_a_loss(false);
+    run.world.clone_from(source);
+    let lost = run.lost_blocks();
+    let neighbour = lost[0] ^ BLOCK;
+    run.write(neighbour..neighbour + BLOCK, 9);
+    run.fill();
+    run.world.show_source(None);
+    assert_eq!(run.lost_blocks(), lost);
 }
 
 #[test]

@@ -6,14 +6,14 @@ use super::origins::{Origin, Origins};
 use super::piece::{Content, Piece, bytes_of};
 use super::{Answer, Request};
 use bytes::Bytes;
-use quoin_types::BLOCK_BYTES;
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
 use quoin_types::limits::{BLOCK_RUNS_MAX, READ_BYTES_MAX, SEGMENT_BYTES_MAX, WRITE_BYTES_MAX};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
 use quoin_wire::{Point, Since};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// How far a read asks which extents a level inherits, for the sake of later reads.
+/// How far a read asks which blocks a level inherits, for the sake of later reads.
 const LOOK_AHEAD_BYTES: u64 = 64 << 20;
 
 /// The bytes of the volume that a piece is fetched for, and its level.
@@ -111,14 +111,20 @@ impl Chain {
         match (request, content) {
             (_, Content::Data(data)) => progress.add_data(part.start, data),
             (Request::Read { .. }, Content::Runs(changed)) => {
-                self.origins.learn(part.level, part.start, &changed.runs);
+                self.origins.learn(part.level, part.start / EXTENT_BYTES, &changed.runs);
                 self.read(part.level, part.start..part.end, progress);
             }
             (_, Content::UnknownPoint) => {
                 progress.since = None;
                 self.ask_level(0, request, progress);
             }
-            (Request::Status { .. } | Request::Changes { .. }, Content::Runs(changed)) => {
+            (Request::Status { .. } | Request::Changes { .. }, Content::Runs(mut changed)) => {
+                // F6: a comparison asks no other level, and it is never wrong to say that there may be data.
+                let inherited =
+                    if progress.since.is_some() { BlockState::Data } else { BlockState::Unchanged };
+                for run in changed.runs.iter_mut().filter(|run| run.state == BlockState::Inherited) {
+                    run.state = inherited;
+                }
                 progress.runs = fill_in(&progress.runs, &changed.runs);
                 if part.level == 0 {
                     progress.point = changed.point;
@@ -160,7 +166,11 @@ impl Chain {
                     Origin::Own => progress.needs.push(self.data(part)),
                     Origin::Inherited => parts.push(Part { level: level + 1, ..part }),
                     Origin::Unknown => {
-                        progress.needs.push(self.changes(part, Since::Beginning, start + LOOK_AHEAD_BYTES));
+                        // Origins are learned for whole extents.
+                        let start = start - start % EXTENT_BYTES;
+                        let asked = Part { start, ..part };
+                        let (_, piece) = self.changes(asked, Since::Beginning, start + LOOK_AHEAD_BYTES);
+                        progress.needs.push((part, piece));
                     }
                 }
                 end

@@ -24,7 +24,7 @@ pub(super) struct Piece {
 pub(super) enum Content {
     /// All the blocks, verified.
     Data(Bytes),
-    /// The state of the first blocks: unchanged, data, zeros or holes.
+    /// The state of the first blocks: unchanged, data, zeros, holes or inherited.
     Runs(ChangedBlocks),
     /// The copies in reach do not know the point to compare with.
     UnknownPoint,
@@ -94,9 +94,11 @@ impl Piece {
     }
 
     fn is_described_by(&self, runs: &[BlockRun]) -> bool {
-        use BlockState::{Data, Hole, Unchanged, Zero};
+        use BlockState::{Data, Hole, Inherited, Unchanged, Zero};
         (1..=self.length).contains(&bytes_of(runs))
-            && runs.iter().all(|run| run.blocks > 0 && matches!(run.state, Unchanged | Data | Zero | Hole))
+            && runs
+                .iter()
+                .all(|run| run.blocks > 0 && matches!(run.state, Unchanged | Data | Zero | Hole | Inherited))
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quoin_types::block::is_zeros;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Epoch, ReplicaId, Seq, SnapshotId};
-use quoin_wire::{Message, Snapshot, Write, Zero};
+use quoin_wire::{Marks, Message, Snapshot, Write, Zero};
 use std::collections::VecDeque;
 
 /// How much is copied in one go. New memory is slow to touch, and all requests of the thread wait meanwhile.
@@ -20,8 +20,8 @@ pub enum Operation {
         checksums: Vec<u32>,
         /// The data of the blocks.
         data: Bytes,
-        /// As in [`Write::lost`].
-        lost: u16,
+        /// What it records besides the data.
+        marks: Marks,
     },
     /// Makes whole blocks read as zeros.
     Zero {
@@ -42,10 +42,10 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The bytes of the segment that it covers: offset and length.
+    /// The bytes of the segment that it changes: offset and length.
     pub fn range(&self) -> (u64, u64) {
         match self {
-            Operation::Write { offset, data, .. } => (*offset, data.len() as u64),
+            Operation::Write { offset, data, marks, .. } => marks.changed(*offset, data.len() as u64),
             Operation::Zero { offset, length } | Operation::Erase { offset, length } => (*offset, *length),
             Operation::Snapshot(_) => (0, 0),
         }
@@ -88,15 +88,15 @@ impl Operation {
     /// The message that carries it to a replica.
     pub(crate) fn message(&self, replica: ReplicaId, epoch: Epoch, seq: Seq, is_of_commit: bool) -> Message {
         match self {
-            Operation::Write { offset, checksums, data, lost } => Message::Write(Write {
+            Operation::Write { offset, checksums, data, marks } => Message::Write(Write {
                 replica,
                 epoch,
                 seq,
                 offset: *offset,
                 checksums: checksums.clone(),
                 data: data.clone(),
-                prefers_journal: is_of_commit && self.large_bytes() > 0 && *lost == 0,
-                lost: *lost,
+                prefers_journal: is_of_commit && self.large_bytes() > 0 && *marks == Marks::NONE,
+                marks: *marks,
             }),
             Operation::Zero { offset, length } => {
                 Message::Zero(Zero { replica, epoch, seq, offset: *offset, length: *length })
@@ -312,7 +312,7 @@ mod tests {
         let mut log = Log::new(Seq(10));
         for (blocks, space) in [(1, 1), (32, 2)] {
             let (checksums, data) = (vec![0; blocks], Bytes::from(vec![0; blocks * 4096]));
-            log.push(Operation::Write { offset: 0, checksums, data, lost: 0 }, space);
+            log.push(Operation::Write { offset: 0, checksums, data, marks: Marks::NONE }, space);
             log.push(zero(0, 4096), 0);
         }
         let after = [9, 10, 11, 12, 13, 14].map(|seq| log.credit_after(Seq(seq)));
@@ -329,7 +329,15 @@ mod tests {
         let buffer = Bytes::from(vec![1; COPY_STEP_BYTES / 2]);
         let mut log = Log::new(Seq(1));
         for _ in 0..5 {
-            log.push(Operation::Write { offset: 0, checksums: Vec::new(), data: buffer.clone(), lost: 0 }, 0);
+            log.push(
+                Operation::Write {
+                    offset: 0,
+                    checksums: Vec::new(),
+                    data: buffer.clone(),
+                    marks: Marks::NONE,
+                },
+                0,
+            );
         }
         log.copy_through(Seq(4));
         log.copy_through(Seq(5));
@@ -346,7 +354,7 @@ mod tests {
             offset,
             checksums: vec![0; blocks],
             data: Bytes::from(vec![0; blocks * 4096]),
-            lost: 0,
+            marks: Marks::NONE,
         };
         assert_eq!(write(0, 1).extents_touched(), 1);
         assert_eq!(write(61_440, 2).extents_touched(), 2);

@@ -180,7 +180,7 @@ mod tests {
 
     fn write(offset: u64, extents: u64) -> Operation {
         let data = Bytes::from(vec![0; (extents * EXTENT_BYTES) as usize]);
-        Operation::Write { offset, checksums: Vec::new(), data, lost: 0 }
+        Operation::Write { offset, checksums: Vec::new(), data, marks: quoin_wire::Marks::NONE }
     }
 
     fn zero(extents: Range<u64>) -> Operation {

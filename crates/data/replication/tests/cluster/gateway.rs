@@ -158,8 +158,12 @@ impl Gateway {
         let number = self.note_write(checker, first, count, real);
         let data: Vec<u8> = (0..count).flat_map(|_| block_bytes(number)).collect();
         let offset = u64::from(first) * BLOCK_BYTES;
-        let operation =
-            Operation::Write { offset, checksums: block_checksums(&data), data: data.into(), lost: 0 };
+        let operation = Operation::Write {
+            offset,
+            checksums: block_checksums(&data),
+            data: data.into(),
+            marks: Marks::NONE,
+        };
         self.submit(Submitted::Write { number, durable }, Request::Replicate { operation, durable }, now);
     }
 

@@ -233,7 +233,12 @@ fn request(bounds: &Bounds, gateway: usize, index: usize) -> Option<Request> {
         Ask::Snapshot => return None,
         ask @ (Ask::Write(block) | Ask::Durable(block)) => {
             let data = Bytes::copy_from_slice(&[bounds.write_number(gateway, index)]);
-            let operation = Operation::Write { offset: offset(block), checksums: Vec::new(), data, lost: 0 };
+            let operation = Operation::Write {
+                offset: offset(block),
+                checksums: Vec::new(),
+                data,
+                marks: quoin_wire::Marks::NONE,
+            };
             Request::Replicate { operation, durable: matches!(ask, Ask::Durable(_)) }
         }
         Ask::Flush => Request::Flush,

@@ -69,8 +69,12 @@ fn v1_a_member_is_asked_only_after_the_writes_that_the_others_have() {
     let data = Bytes::from(vec![1; 1 << 20]);
     let checksums = block_checksums(&data);
     for seq in 1..=18 {
-        let operation =
-            Operation::Write { offset: 0, checksums: checksums.clone(), data: data.clone(), lost: 0 };
+        let operation = Operation::Write {
+            offset: 0,
+            checksums: checksums.clone(),
+            data: data.clone(),
+            marks: quoin_wire::Marks::NONE,
+        };
         segment.submit(Token(seq), Request::Replicate { operation, durable: false }, at(2), links);
         (0..2).for_each(|replica| position(&mut segment, links, replica, seq, seq));
     }

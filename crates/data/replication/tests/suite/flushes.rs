@@ -58,7 +58,12 @@ fn rounds_for_the_journal(kibs: &[u64], durable: bool, flushes: bool) -> usize {
         links.messages.clear();
         for kib in kibs {
             let data = zeros(kib << 10);
-            let operation = Operation::Write { offset: 0, checksums: block_checksums(&data), data, lost: 0 };
+            let operation = Operation::Write {
+                offset: 0,
+                checksums: block_checksums(&data),
+                data,
+                marks: quoin_wire::Marks::NONE,
+            };
             segment.submit(
                 Token(segment.next_seq().0),
                 Request::Replicate { operation, durable },

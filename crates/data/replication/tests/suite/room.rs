@@ -16,8 +16,12 @@ fn running(links: &mut Sent) -> Segment {
 
 fn write(segment: &mut Segment, links: &mut Sent, token: u64, extent: u64, extents: u64) {
     let data = Bytes::from(vec![1; (extents * EXTENT_BYTES) as usize]);
-    let operation =
-        Operation::Write { offset: extent * EXTENT_BYTES, checksums: block_checksums(&data), data, lost: 0 };
+    let operation = Operation::Write {
+        offset: extent * EXTENT_BYTES,
+        checksums: block_checksums(&data),
+        data,
+        marks: Marks::NONE,
+    };
     segment.submit(Token(token), Request::Replicate { operation, durable: false }, at(2), links);
 }
 

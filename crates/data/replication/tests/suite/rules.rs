@@ -47,8 +47,12 @@ fn a_read_waits_for_a_withdrawn_write_that_has_its_seq() {
     let mut segment = support::running(links, 1, &report(&[], 0), 64 << 20);
     // More than the voters' windows, so the last write is not sent yet.
     for number in 0..20 {
-        let operation =
-            Operation::Write { offset: number << 20, checksums: Vec::new(), data: zeros(1 << 20), lost: 0 };
+        let operation = Operation::Write {
+            offset: number << 20,
+            checksums: Vec::new(),
+            data: zeros(1 << 20),
+            marks: Marks::NONE,
+        };
         segment.submit(Token(number), Request::Replicate { operation, durable: true }, at(2), links);
     }
     assert_eq!(segment.withdraw(|token| token == Token(19), at(2), links), []);
@@ -721,7 +725,7 @@ fn a_read_in_order_stays_behind_the_changes_before_it() {
 
 fn write_data(segment: &mut Segment, links: &mut Sent, token: u64, extents: usize) {
     let (data, offset) = (Bytes::from(vec![1; extents * EXTENT_BYTES as usize]), 0);
-    let operation = Operation::Write { offset, checksums: block_checksums(&data), data, lost: 0 };
+    let operation = Operation::Write { offset, checksums: block_checksums(&data), data, marks: Marks::NONE };
     segment.submit(Token(token), Request::Replicate { operation, durable: false }, at(2), links);
 }
 

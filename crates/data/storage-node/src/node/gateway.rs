@@ -6,7 +6,7 @@ use quoin_replication::replica::Take;
 use quoin_store::{Engine, Lsn, PlaceId};
 use quoin_types::{EXTENT_BYTES, Epoch, InstanceId, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{
-    Heartbeat, HeartbeatReply, Message, Open, OpenReply, Refusal, Refused, Speaker, StartEpoch,
+    Heartbeat, HeartbeatReply, Marks, Message, Open, OpenReply, Refusal, Refused, Speaker, StartEpoch,
     StartEpochReply, Write, Zero,
 };
 
@@ -135,11 +135,14 @@ impl Node {
         if let Some(session) = self.sessions.get_mut(&session) {
             session.touch(extents);
         }
-        let Write { checksums, data, lost, .. } = write;
+        let changed = write.changed();
+        let Write { checksums, data, marks, .. } = write;
         let may_take = self.admit_live(session, id, epoch, seq);
         let appended = self.append(session, (id, epoch, seq), may_take, |engine| match place {
             Some(place) => engine.write_placed(id, seq, offset, &checksums, data, place),
-            None if lost != 0 => engine.write_with_loss(id, seq, offset, &checksums, &data, lost),
+            None if marks != Marks::NONE => {
+                engine.write_with_marks(id, seq, offset, &checksums, &data, marks)
+            }
             None => engine.write(id, seq, offset, &checksums, data),
         })?;
         if appended {
@@ -147,7 +150,7 @@ impl Node {
             self.counters.write_bytes += length;
             self.work.wrote(id, length);
             self.sync_policy.took(length);
-            self.took(id, seq, offset, length)?;
+            self.took(id, seq, changed.0, changed.1)?;
         }
         Ok(())
     }

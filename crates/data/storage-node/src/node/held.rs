@@ -13,7 +13,7 @@ use super::{Fatal, Node, refusal_or_fatal};
 use quoin_replication::replica::Take;
 use quoin_store::{Engine, PlaceId};
 use quoin_types::{EXTENT_BYTES, Moment, ReplicaId, Seq, SessionId, mark};
-use quoin_wire::{BlockStatus, Changes, FetchReply, Message, Refusal, Subject};
+use quoin_wire::{BlockStatus, Changes, FetchReply, Marks, Message, Refusal, Subject};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -211,7 +211,10 @@ impl HeldMessages {
 /// The write that a message contains, and the range that it changes.
 fn change(message: &Message) -> Option<(Seq, Range<u64>)> {
     match message {
-        Message::Write(write) => Some((write.seq, write.offset..write.offset + write.data.len() as u64)),
+        Message::Write(write) => {
+            let (offset, length) = write.changed();
+            Some((write.seq, offset..offset.saturating_add(length)))
+        }
         Message::Zero(zero) | Message::Erase(zero) => {
             Some((zero.seq, zero.offset..zero.offset.saturating_add(zero.length)))
         }
@@ -306,7 +309,7 @@ impl Node {
     /// will not take the write anyway.
     fn place_write(&mut self, session: SessionId, message: &Message) -> Result<Option<PlaceId>, Fatal> {
         let Message::Write(write) = message else { return Ok(None) };
-        if (write.data.len() as u64) < EXTENT_BYTES || write.lost != 0 {
+        if (write.data.len() as u64) < EXTENT_BYTES || write.marks != Marks::NONE {
             return Ok(None);
         }
         if write.prefers_journal && self.journal_pays_for(write.data.len() as u64) {

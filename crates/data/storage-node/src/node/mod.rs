@@ -68,8 +68,8 @@ use pull::Pulls;
 use quoin_replication::Timing;
 use quoin_replication::replica::{Persist, Replica, ReplicaMeta};
 use quoin_store::{
-    ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, DiskFormat, Engine, Lsn, Opened, PlaceDone, PlaceJob,
-    ScrubJob, SyncJob,
+    ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, Engine, Lsn, Opened, PlaceDone, PlaceJob, ScrubJob,
+    SyncJob,
 };
 use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{BootId, ClusterId, DiskId, InstanceId, Moment, NodeId, ReplicaId, SessionId};
@@ -604,13 +604,6 @@ impl Node {
         self.engine.finish_checkpoint(done)?;
         self.sync_policy.check_space();
         self.end_batch(now)
-    }
-
-    /// Every role has been upgraded, so the disk may get this format (rule E8).
-    pub fn on_disk_format(&mut self, format: DiskFormat) {
-        self.engine.raise_format(format);
-        // The next pass of applying does it.
-        self.sync_policy.check_space();
     }
 
     /// Does what has become due.

@@ -169,8 +169,16 @@ fn a_disk_is_not_full_if_a_checkpoint_will_free_space() {
         }
         let (checksums, data) = (checksums.clone(), data.clone());
         let (replica, epoch, seq) = (ReplicaId(1), Epoch(1), Seq(seq));
-        let write =
-            Write { replica, epoch, seq, offset: 0, checksums, data, prefers_journal: false, lost: 0 };
+        let write = Write {
+            replica,
+            epoch,
+            seq,
+            offset: 0,
+            checksums,
+            data,
+            prefers_journal: false,
+            marks: quoin_wire::Marks::NONE,
+        };
         let heard = say(&mut node, session, Message::Write(write));
         told = heard.told.last().map_or(told, |(_, positions)| positions.clone());
         checkpoint = checkpoint.or(heard.checkpoint);
@@ -207,8 +215,16 @@ fn a_disk_whose_capacity_is_used_up_is_reported_as_full() {
         }
         let (checksums, data) = (vec![checksum], data.clone());
         let (replica, epoch, offset) = (ReplicaId(1), Epoch(1), (seq - 1) * EXTENT_BYTES);
-        let write =
-            Write { replica, epoch, seq: Seq(seq), offset, checksums, data, prefers_journal: false, lost: 0 };
+        let write = Write {
+            replica,
+            epoch,
+            seq: Seq(seq),
+            offset,
+            checksums,
+            data,
+            prefers_journal: false,
+            marks: quoin_wire::Marks::NONE,
+        };
         let heard = say(&mut node, session, Message::Write(write));
         told = heard.told.last().map_or(told, |(_, positions)| positions.clone());
     }

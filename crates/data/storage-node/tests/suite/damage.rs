@@ -69,7 +69,7 @@ impl Test {
             checksums,
             data,
             prefers_journal: false,
-            lost: 0,
+            marks: Marks::NONE,
         }));
     }
 
@@ -774,7 +774,7 @@ fn l5_the_heavy_damage_of_some_copies_does_not_hide_that_of_another() {
                 checksums,
                 data,
                 prefers_journal: false,
-                lost: 0b11,
+                marks: Marks { lost: 0b11, others: Others::Zeroed },
             };
             test.rig.say(Message::Write(write));
         }

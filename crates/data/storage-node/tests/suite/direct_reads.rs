@@ -45,7 +45,7 @@ impl Test {
             checksums,
             data,
             prefers_journal: false,
-            lost: 0,
+            marks: Marks::NONE,
         }));
         self.rig.say(Message::Sync(Vec::new()));
         self.rig.now = self.rig.now + Duration::from_millis(100);

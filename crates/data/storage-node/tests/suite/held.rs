@@ -121,7 +121,7 @@ fn write(replica: ReplicaId, seq: u64, offset: u64, bytes: u64) -> Message {
         checksums,
         data,
         prefers_journal: false,
-        lost: 0,
+        marks: quoin_wire::Marks::NONE,
     })
 }
 

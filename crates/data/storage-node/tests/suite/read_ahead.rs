@@ -31,7 +31,7 @@ fn cold_replica(step: u64) -> (Rig, CachedDir) {
             checksums,
             data,
             prefers_journal: false,
-            lost: 0,
+            marks: Marks::NONE,
         }));
     }
     rig.say(Message::Sync(Vec::new()));

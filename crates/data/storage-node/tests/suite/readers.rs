@@ -39,7 +39,7 @@ impl Test {
                 checksums,
                 data,
                 prefers_journal: false,
-                lost: 0,
+                marks: Marks::NONE,
             })
         };
         let snapshot =

@@ -80,7 +80,7 @@ impl Test {
             checksums: block_checksums(&data),
             data,
             prefers_journal: false,
-            lost: 0,
+            marks: Marks::NONE,
         }));
     }
 
@@ -305,7 +305,7 @@ fn s5_what_a_broken_join_wrote_live_is_pulled_again() {
         checksums,
         data,
         prefers_journal: false,
-        lost: 0,
+        marks: Marks::NONE,
     }));
     test.join();
 }

@@ -42,7 +42,7 @@ impl Test {
             checksums,
             data,
             prefers_journal: false,
-            lost: 0,
+            marks: Marks::NONE,
         }));
         self.rig.say(Message::Sync(vec![ID]));
     }

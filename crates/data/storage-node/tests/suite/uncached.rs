@@ -62,7 +62,7 @@ impl Test {
             checksums,
             data,
             prefers_journal: false,
-            lost: 0,
+            marks: Marks::NONE,
         })
     }
 

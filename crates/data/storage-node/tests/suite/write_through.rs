@@ -86,7 +86,7 @@ fn write_blocks(seq: u64, count: usize) -> Message {
         checksums,
         data,
         prefers_journal: false,
-        lost: 0,
+        marks: quoin_wire::Marks::NONE,
     })
 }
 

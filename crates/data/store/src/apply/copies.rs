@@ -1,12 +1,12 @@
 //! Hands the blocks of records to write-back: those that they bring, and those that they have copied from other slots.
 
-use super::work::runs_of;
 use crate::device::read_again;
 use crate::format::BLOCK;
 use crate::format::record::{Copy, ExtentChange, Record};
 use crate::space::slots::Slot;
 use crate::write_back::Blocks;
 use quoin_disk::Dir;
+use quoin_types::block::runs_of;
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
 use std::io;

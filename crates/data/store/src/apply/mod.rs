@@ -21,7 +21,7 @@ const RECLAIMED_AT_ONCE: usize = 16;
 
 impl Engine {
     /// Returns work on data file and maps, if there is any: durable records to apply, slots that will need blocks,
-    /// space to give back, a new format. `None` while a job is in flight. Until it is finished, reads find its records
+    /// space to give back. `None` while a job is in flight. Until it is finished, reads find its records
     /// in the overlay. If nobody runs it, a commit does the work when the journal or the overlay is full.
     pub fn start_apply(&mut self) -> Option<ApplyJob> {
         if self.unapplied.has_job() || self.is_poisoned() {
@@ -33,7 +33,6 @@ impl Engine {
         let mut work = self.work_on(records);
         work.space = self.space.start_job();
         work.free_chunks = self.pool.begin_punch();
-        work.upgrade = self.upgrade();
         let dropped = self.replicas.begin_reclaim(self.checkpoints.lsn(), RECLAIMED_AT_ONCE);
         work.reclaim = dropped.map(Reclaim::of).collect();
         self.unapplied.begin_job(through, work)
@@ -61,7 +60,6 @@ impl Engine {
             }
             self.space.retire(self.applied(), slots);
         }
-        self.format = applied.format.unwrap_or(self.format);
         self.pool.end_punch(&applied.free_chunks);
         self.space.finish_job(applied.space, &mut self.statistics);
         applied.reclaimed.into_iter().for_each(|(id, slots)| self.remove_reclaimed(id, slots));

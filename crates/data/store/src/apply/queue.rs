@@ -170,7 +170,6 @@ impl ApplyQueue {
             && work.space.is_empty()
             && work.free_chunks.is_empty()
             && work.reclaim.is_empty()
-            && work.upgrade.is_none()
         {
             return None;
         }

@@ -1,9 +1,9 @@
 //! The work of an [`crate::ApplyJob`]. It has no access to the engine, so any thread may do it.
 
 use super::copies::put_blocks;
+use crate::format::Salt;
 use crate::format::entry::{Cell, EntryBytes, Layer, MapId};
 use crate::format::record::{Body, Record};
-use crate::format::{DiskFormat, Salt};
 use crate::maps::entry_file::EntryFile;
 use crate::maps::layer::{LayerChunk, LayerMap};
 use crate::maps::live_map;
@@ -13,7 +13,6 @@ use crate::maps::replica::Replica;
 use crate::space::job::{SpaceDone, SpaceWork};
 use crate::space::slots::Slot;
 use crate::startup::open::remove_if_possible;
-use crate::startup::upgrade::Upgrade;
 use crate::summary::files::AppliedMark;
 use crate::task::Work;
 use crate::write_back::WriteBack;
@@ -23,7 +22,6 @@ use quoin_types::collections::HashMap;
 use quoin_types::{ExtentIndex, ReplicaId};
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 
 const WRITING_A_MAP: &str = "writing a map";
@@ -43,7 +41,6 @@ pub(super) struct ApplyWork {
     pub(super) space: SpaceWork,
     /// Free chunks of the pool, which give their blocks back.
     pub(super) free_chunks: Vec<PoolChunk>,
-    pub(super) upgrade: Option<Upgrade>,
     /// Dropped replicas that no checkpoint needs. Their slots are freed, then their files removed.
     pub(super) reclaim: Vec<Reclaim>,
 }
@@ -54,8 +51,6 @@ pub(super) struct Applied {
     pub(super) entries: u64,
     pub(super) space: SpaceDone,
     pub(super) free_chunks: Vec<PoolChunk>,
-    /// The disk's new format.
-    pub(super) format: Option<DiskFormat>,
     /// Slots of extents that were zeroed as a whole.
     pub(super) zeroed: Vec<(ReplicaId, Vec<Slot>)>,
     pub(super) reclaimed: Vec<(ReplicaId, Vec<Slot>)>,
@@ -88,7 +83,6 @@ impl Work for ApplyWork {
         let space = self.space.run(&*self.data)?;
         pool::punch(&self.pool, &self.free_chunks);
         self.mark.iter().for_each(AppliedMark::write);
-        let format = self.upgrade.map(|upgrade| upgrade.run(&*self.dir)).transpose()?;
         let data_bytes = put_blocks(&*self.dir, &self.write_back.blocks, &self.records)
             .map_err(Error::io("reading data"))?;
         let mut applied = Applied {
@@ -96,7 +90,6 @@ impl Work for ApplyWork {
             entries: 0,
             space,
             free_chunks: self.free_chunks,
-            format,
             zeroed: Vec::new(),
             reclaimed: Vec::new(),
         };
@@ -160,15 +153,6 @@ fn zero_entries(map: &MapFile, record: &Record, slots: &mut Vec<Slot>) -> io::Re
     }
 }
 
-/// The runs of bits that are set.
-pub(crate) fn runs_of(mask: u16) -> impl Iterator<Item = Range<u32>> {
-    let is_set = move |block: u32| block < 16 && mask >> block & 1 == 1;
-    (0..16).filter(move |block| is_set(*block) && (*block == 0 || !is_set(block - 1))).map(move |first| {
-        let end = (first..16).find(|block| !is_set(*block)).unwrap_or(16);
-        first..end
-    })
-}
-
 impl Engine {
     /// The work of applying these records.
     pub(super) fn work_on(&self, records: Arc<Vec<Record>>) -> ApplyWork {
@@ -192,7 +176,6 @@ impl Engine {
             kept,
             free_chunks: Vec::new(),
             space: SpaceWork::default(),
-            upgrade: None,
             reclaim: Vec::new(),
         }
     }

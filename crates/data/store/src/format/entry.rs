@@ -3,7 +3,7 @@
 use super::Salt;
 use super::superblock::CAPACITY_BYTES_MAX;
 use crate::space::slots::Slot;
-use quoin_types::extent::{ExtentInfo, Loss};
+use quoin_types::extent::{ExtentInfo, INHERITED_MARK, Loss, inherited_blocks};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -72,7 +72,7 @@ pub(crate) struct Entry {
     pub(crate) version: Version,
     /// Bit set: the block reads as zeros, whatever the slot holds.
     pub(crate) zero_mask: u16,
-    /// The checksum of each block that is not zero; 0 for the others.
+    /// The checksum of each block that is not zero. The others have 0 or, if the entry has a slot, [`INHERITED_MARK`].
     pub(crate) checksums: [u32; 16],
     /// E6: blocks that are not in `slot`, but still in that of an older entry of the extent.
     pub(crate) borrowed: Option<Borrowed>,
@@ -150,6 +150,15 @@ impl Entry {
         self.zero_mask >> block & 1 == 1
     }
 
+    pub(crate) const fn is_inherited(&self, block: u32) -> bool {
+        self.is_zero(block) && self.checksums[block as usize] == INHERITED_MARK
+    }
+
+    /// F6: the blocks that a clone reads from its source.
+    pub(crate) fn inherited(&self) -> u16 {
+        if self.zero_mask == 0 { 0 } else { inherited_blocks(self.zero_mask, &self.checksums) }
+    }
+
     /// The blocks whose data is in its own slot.
     pub(crate) fn own_mask(&self) -> u16 {
         !(self.zero_mask | self.borrowed.map_or(0, |borrowed| borrowed.mask))
@@ -179,6 +188,11 @@ impl Entry {
         self.loss.blocks &= !(1 << block);
         self.zero_mask |= 1 << block;
         self.checksums[block as usize] = 0;
+    }
+
+    pub(crate) fn set_inherited(&mut self, block: u32) {
+        self.set_zero(block);
+        self.checksums[block as usize] = INHERITED_MARK;
     }
 
     fn stop_borrowing(&mut self, block: u32) {

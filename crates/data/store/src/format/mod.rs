@@ -32,6 +32,8 @@ pub enum DiskFormat {
     V4 = 4,
     /// Entries may have lost blocks (L1). Since version 0.5.0.
     V5 = 5,
+    /// Entries may mark blocks as inherited (F6). Since version 0.6.0.
+    V6 = 6,
 }
 
 impl DiskFormat {
@@ -40,7 +42,7 @@ impl DiskFormat {
 
     /// The format with this number, if this version knows it.
     pub fn numbered(number: u32) -> Option<Self> {
-        [Self::V2, Self::V3, Self::V4, Self::V5].into_iter().find(|format| *format as u32 == number)
+        [Self::V2, Self::V3, Self::V4, Self::V5, Self::V6].into_iter().find(|format| *format as u32 == number)
     }
 }
 

@@ -41,6 +41,7 @@ impl Engine {
         body: Body,
         effects: SlotEffects,
     ) -> Result<Lsn, Error> {
+        self.raise_format_for(&body)?;
         self.begin_change(body.own_bytes() + body.data_bytes())?;
         Ok(self.push(id, position, false, body, effects))
     }

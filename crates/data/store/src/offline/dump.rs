@@ -79,13 +79,16 @@ struct CellText(Option<Cell>);
 impl fmt::Display for CellText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(Cell::Entry(Entry { slot, version, zero_mask, borrowed, loss, .. })) => {
+            Some(Cell::Entry(entry @ Entry { slot, version, zero_mask, borrowed, loss, .. })) => {
                 match slot {
                     Some(slot) => write!(f, "slot {}", slot.0)?,
                     None => write!(f, "no slot")?,
                 }
                 let at_most = if loss.is_version_unknown { "at most " } else { "" };
                 write!(f, ", version {at_most}{version}, zero {zero_mask:016b}")?;
+                if entry.inherited() != 0 {
+                    write!(f, ", inherited {:016b}", entry.inherited())?;
+                }
                 if loss.is_some() {
                     write!(f, ", lost {:016b}", loss.blocks)?;
                 }

@@ -47,7 +47,7 @@ impl Engine {
         self.runs(MapId::live(id), since.unwrap_or(Seq::ZERO), range, untouched, state)
     }
 
-    /// Which extents of a view have a version above `since`. Their blocks are data, zeros or holes, and all others
+    /// Which extents of a view have a version above `since`. Their blocks are data, zeros, holes or inherited, and all others
     /// unchanged. The answer may end early, like that of [`Engine::block_runs`].
     ///
     /// It also ends before a damaged entry that [may have changed](Engine::unchanged_after), and is [`Error::Corrupt`] if that
@@ -64,6 +64,7 @@ impl Engine {
         self.check_range(id, offset_bytes, length_bytes, u64::MAX)?;
         let state = |entry: Option<&Entry>, block| match entry {
             Some(entry) if entry.version <= since => Some(BlockState::Unchanged),
+            Some(entry) if entry.is_inherited(block) => Some(BlockState::Inherited),
             Some(entry) if !entry.loss.is_version_unknown => Some(allocation(entry, block)),
             _ => None,
         };

@@ -1,4 +1,4 @@
-//! Replaces whole extents: by a peer's, for a resync or a repair, or by a write that has lost some blocks.
+//! Replaces whole extents: by a peer's, for a resync or a repair, or by a write with marks.
 
 use crate::engine::Engine;
 use crate::format::BLOCK;
@@ -13,7 +13,7 @@ use crate::ops::read::ExtentContent;
 use crate::space::slots::Slot;
 use crate::{Error, Lsn};
 use bytes::Bytes;
-use quoin_types::extent::{ExtentInfo, Loss};
+use quoin_types::extent::{ExtentInfo, INHERITED_MARK, Loss, Marks, Others};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId, Version};
 
 impl Engine {
@@ -31,33 +31,34 @@ impl Engine {
         self.replace_extent(id, content, keep_blocks, None)
     }
 
-    /// As [`Engine::write`], for the first blocks of an extent, of which those in `lost` are recorded as lost instead
-    /// (rule F9). The rest of the extent becomes zeros.
-    pub fn write_with_loss(
+    /// As [`Engine::write`], for blocks of one extent. It also records the marks (rules F6, F9).
+    pub fn write_with_marks(
         &mut self,
         id: ReplicaId,
         seq: Seq,
         offset_bytes: u64,
         checksums: &[u32],
         data: &[u8],
-        lost: u16,
+        marks: Marks,
     ) -> Result<Lsn, Error> {
-        self.check_range(id, offset_bytes, data.len() as u64, EXTENT_BYTES)?;
-        if !offset_bytes.is_multiple_of(EXTENT_BYTES) {
-            return Err(Error::Misaligned { what: "a write with lost blocks" });
-        }
+        self.check_range(id, offset_bytes, data.len() as u64, EXTENT_BYTES - offset_bytes % EXTENT_BYTES)?;
+        let first = (offset_bytes % EXTENT_BYTES) as usize / BLOCK;
+        let lost = marks.lost << first;
+        let absent = if marks.others == Others::Inherited { INHERITED_MARK } else { 0 };
         let mut info =
-            ExtentInfo { version: seq, zero_mask: !lost, checksums: [0; 16], loss: Loss::of(lost) };
+            ExtentInfo { version: seq, zero_mask: ALL_ZERO, checksums: [absent; 16], loss: Loss::of(lost) };
         let mut intact = Vec::with_capacity(data.len());
-        for (block, (checksum, bytes)) in checksums.iter().zip(data.chunks(BLOCK)).enumerate() {
+        for (block, (checksum, bytes)) in (first..).zip(checksums.iter().zip(data.chunks(BLOCK))) {
+            info.zero_mask &= !(1 << block);
+            info.checksums[block] = 0;
             if lost >> block & 1 == 0 {
-                info.zero_mask &= !(1 << block);
                 info.checksums[block] = *checksum;
                 intact.extend_from_slice(bytes);
             }
         }
+        let keep_blocks = if marks.others == Others::Kept { info.zero_mask } else { 0 };
         let extent = ExtentIndex((offset_bytes / EXTENT_BYTES) as u32);
-        self.replace_extent(id, ExtentContent::new(extent, info, intact.into()), 0, Some(seq))
+        self.replace_extent(id, ExtentContent::new(extent, info, intact.into()), keep_blocks, Some(seq))
     }
 
     /// `seq` is that of a write. A peer's extent has none.
@@ -233,10 +234,15 @@ fn merge(own: Entry, theirs: &ExtentInfo, keep_blocks: u16) -> Entry {
     };
     let mut entry = Entry { slot: None, version, ..own };
     for block in (0..16).filter(|block| keep_blocks >> block & 1 == 0) {
-        match theirs.zero_mask >> block & 1 == 1 {
-            true => entry.set_zero(block),
-            false => entry.set_data(block, theirs.checksums[block as usize]),
+        match (theirs.zero_mask >> block & 1 == 1, theirs.checksums[block as usize]) {
+            (true, INHERITED_MARK) => entry.set_inherited(block),
+            (true, _) => entry.set_zero(block),
+            (false, checksum) => entry.set_data(block, checksum),
         }
+    }
+    if entry.zero_mask == ALL_ZERO {
+        // The replicas that took the same trims in order have lost their marks with the slot.
+        return Entry::zeroed(version);
     }
     entry.loss = match keep_blocks {
         0 => theirs.loss,

@@ -3,7 +3,6 @@
 //! It only finds damage. [`Engine::put_extent`] and [`Engine::repair_snapshot`] repair it (rule R3).
 
 use crate::Error;
-use crate::apply::work::runs_of;
 use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
@@ -14,6 +13,7 @@ use crate::ops::read::{ExtentOutcome, ExtentPlan};
 use crate::space::retired::ReadGuard;
 use crate::space::slots::Slot;
 use crate::write_back::Blocks;
+use quoin_types::block::runs_of;
 use quoin_types::{BlockIndex, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
 use std::fmt;
 use std::ops::Range;

@@ -11,7 +11,7 @@ use crate::maps::view::OldExtent;
 use crate::ops::placement::{PlaceId, Placed};
 use crate::{Error, Lsn};
 use bytes::Bytes;
-use quoin_types::block::is_zeros;
+use quoin_types::block::{is_zeros, mask_of};
 use quoin_types::limits::{SEGMENT_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq};
 use smallvec::SmallVec;
@@ -31,17 +31,13 @@ pub(crate) fn parts(offset: u64, length: u64) -> impl Iterator<Item = (ExtentInd
     })
 }
 
-fn mask(blocks: &Range<u32>) -> u16 {
-    blocks.clone().fold(0, |mask, block| mask | 1 << block)
-}
-
 /// Which blocks of a part of a write are stored, and their data. Zeros take a slot like any data, so that there is room
 /// for later writes. But if a whole extent is zeros, only the first block is written there, and the map marks the
 /// others as zeros.
 pub(crate) fn stored(blocks: &Range<u32>, data: Bytes) -> (u16, Bytes) {
     match *blocks == WHOLE && is_zeros(&data) {
         true => (1, data.slice(..BLOCK)),
-        false => (mask(blocks), data),
+        false => (mask_of(blocks.clone()), data),
     }
 }
 
@@ -251,6 +247,6 @@ mod tests {
         let cut: Vec<_> = parts(60 << 10, 72 << 10).map(|(extent, blocks)| (extent.0, blocks)).collect();
         assert_eq!(cut, [(0, 15..16), (1, 0..16), (2, 0..1)]);
         assert_eq!(parts(8192, 4096).collect::<Vec<_>>(), [(ExtentIndex(0), 2..3)]);
-        assert_eq!(mask(&(2..5)), 0b11100);
+        assert_eq!(mask_of(2..5), 0b11100);
     }
 }

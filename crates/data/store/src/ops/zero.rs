@@ -180,7 +180,7 @@ impl Engine {
             changes.extend(self.kept_change(id, extent, &old));
             if entry.zero_mask == ALL_ZERO {
                 effects.freed.extend(old.freed());
-                entry.slot = None;
+                entry = Entry::zeroed(entry.version);
             } else if wants_slot(&old, &entry) {
                 entry.slot = slots.next();
             }

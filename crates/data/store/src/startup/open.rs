@@ -235,7 +235,6 @@ impl Engine {
         let mut engine = Engine {
             _lock: lock,
             format,
-            wanted_format: format,
             salt,
             landing: Arc::default(),
             starts,

@@ -1,27 +1,18 @@
-//! Raises a disk's format (E8): to [`DiskFormat::BASE`] at its start, and beyond that when the engine's owner says so.
+//! Raises a disk's format (E8): to [`DiskFormat::BASE`] at its start, and beyond that when a record first needs it.
 //! Whatever an older format contains is valid in the newer one, so only the superblock changes, with a write of one sector.
 
+use crate::format::entry::Cell;
+use crate::format::record::Body;
 use crate::format::{DiskFormat, superblock};
 use crate::startup::open::{read_superblock, write_durably};
 use crate::{Engine, Error, Identity};
 use quoin_disk::{Dir, OpenMode};
 
-/// The part of an apply job that raises the format.
-pub(crate) struct Upgrade {
-    identity: Identity,
-    format: DiskFormat,
-}
-
-impl Upgrade {
-    /// Returns the format, which is durable then.
-    pub(crate) fn run(&self, dir: &dyn Dir) -> Result<DiskFormat, Error> {
-        write_durably(dir, superblock::NAME, 0, &superblock::encode(&self.identity, self.format))?;
-        tracing::info!(
-            format = self.format as u32,
-            "the disk has a new format, which older versions cannot open"
-        );
-        Ok(self.format)
-    }
+/// Returns the format, which is durable then.
+fn raise(dir: &dyn Dir, identity: &Identity, format: DiskFormat) -> Result<DiskFormat, Error> {
+    write_durably(dir, superblock::NAME, 0, &superblock::encode(identity, format))?;
+    tracing::info!(format = format as u32, "the disk has a new format, which older versions cannot open");
+    Ok(format)
 }
 
 /// Raises an old disk to [`DiskFormat::BASE`], and returns the format that the device has then. This needs no free space.
@@ -33,7 +24,7 @@ pub(super) fn raise_to_base(dir: &dyn Dir) -> Result<DiskFormat, Error> {
     if format >= DiskFormat::BASE {
         return Ok(format);
     }
-    Upgrade { identity, format: DiskFormat::BASE }.run(dir)
+    raise(dir, &identity, DiskFormat::BASE)
 }
 
 impl Engine {
@@ -42,19 +33,14 @@ impl Engine {
         self.format
     }
 
-    /// Makes the next [`crate::ApplyJob`] raise the disk's format to this one. There is no way back.
-    pub fn raise_format(&mut self, format: DiskFormat) {
-        self.wanted_format = self.wanted_format.max(format);
-    }
-
-    /// Whether the format is yet to be raised.
-    pub fn is_raising_format(&self) -> bool {
-        self.wanted_format > self.format
-    }
-
-    pub(crate) fn upgrade(&self) -> Option<Upgrade> {
-        self.is_raising_format()
-            .then(|| Upgrade { identity: self.identity.clone(), format: self.wanted_format })
+    /// Raises the format if a record needs that. This waits for the device, but only once in a disk's life.
+    pub(crate) fn raise_format_for(&mut self, body: &Body) -> Result<(), Error> {
+        let has_marks = |cell: &Cell| matches!(cell, Cell::Entry(entry) if entry.inherited() != 0);
+        if self.format < DiskFormat::V6 && body.changes().iter().any(|change| has_marks(&change.cell)) {
+            let raised = raise(&*self.dir, &self.identity, DiskFormat::V6);
+            self.format = raised.map_err(|error| self.poison(error))?;
+        }
+        Ok(())
     }
 }
 
@@ -62,7 +48,7 @@ impl Engine {
 mod tests {
     use super::*;
     use crate::format::BLOCK;
-    use crate::format::record::{Body, ExtentChange, Run};
+    use crate::format::record::{ExtentChange, Run};
     use crate::journal::append::SlotEffects;
     use crate::{Options, ReadOutcome, View};
     use bytes::Bytes;
@@ -82,19 +68,8 @@ mod tests {
             Identity { cluster: ClusterId([1; 16]), disk: DiskId([1; 16]), capacity_bytes: 1 << 20 };
         Engine::format(&dir, &identity).unwrap();
         let mut engine = open(&dir);
-        Upgrade { identity, format }.run(&dir).unwrap();
-        (engine.format, engine.wanted_format) = (format, format);
+        engine.format = raise(&dir, &identity, format).unwrap();
         (dir, engine)
-    }
-
-    #[test]
-    fn an_ordered_format_counts_once_it_is_durable() {
-        let (dir, mut engine) = running_in(DiskFormat::V4);
-        engine.raise_format(DiskFormat::V5);
-        let job = engine.start_apply().unwrap();
-        assert_eq!(engine.disk_format(), DiskFormat::V4);
-        engine.finish_apply(job.run()).unwrap();
-        assert_eq!([engine.disk_format(), read_superblock(&dir.crash(1)).unwrap().1], [DiskFormat::V5; 2]);
     }
 
     /// In format 2, the first write after a snapshot copied the extent's other blocks instead of borrowing them.

@@ -303,7 +303,8 @@ fn a_block_that_replay_copies_from_a_rotten_slot_is_damage_like_any_other() {
 fn a_write_with_lost_blocks_keeps_the_others_and_the_snapshot_through_a_crash() {
     let (dir, mut engine) = line_of(1);
     let (checksums, data) = blocks(&[7, 8, 9]);
-    engine.write_with_loss(ONE, Seq(4), 0, &checksums, &data, 0b010).unwrap();
+    let marks = quoin_types::extent::Marks { lost: 0b010, others: quoin_types::extent::Others::Zeroed };
+    engine.write_with_marks(ONE, Seq(4), 0, &checksums, &data, marks).unwrap();
     sync(&mut engine);
     let (_, mut engine) = restart(&dir);
     assert_eq!(

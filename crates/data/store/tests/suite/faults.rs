@@ -74,7 +74,7 @@ fn a_disk_is_refused_by_name() {
     let file = dir.open("superblock", OpenMode::Existing).unwrap();
     let mut version = [0];
     file.read_at(&mut version, 8).unwrap();
-    for other in [1, 6] {
+    for other in [1, 7] {
         file.write_at(&[other], 8).unwrap();
         let found = u32::from(other);
         let opened = try_open(Arc::new(dir.clone()), 1);

@@ -1,8 +1,11 @@
-//! E8: a start raises an old disk's format before anything needs the new one, and nothing else does.
+//! E8: a start raises an old disk's format before anything needs the new one. A later format comes with its first use.
 
 use crate::common::*;
+use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation};
 use quoin_store::{DiskFormat, Engine, View};
+use quoin_types::block::BlockState;
+use quoin_types::extent::{Marks, Others};
 use quoin_types::{BootId, Seq, SnapshotId, StartMark};
 use std::sync::Arc;
 
@@ -51,17 +54,26 @@ fn borrowing_entries(dir: &MemDir) -> usize {
 }
 
 #[test]
-fn a_new_disk_has_format_5_whatever_is_ordered() {
+fn a_disk_keeps_format_5_until_it_gets_its_first_inherited_block() {
     let dir = MemDir::new();
     format(&dir, 16);
-    assert_eq!(format_of(&dir.crash(1)), 5);
     let mut engine = open(&dir);
-    for ordered in [DiskFormat::V3, DiskFormat::V5] {
-        engine.raise_format(ordered);
-        assert!(!engine.is_raising_format());
-        checkpoint(&mut engine);
-        assert_eq!(format_of(&dir), 5);
-    }
+    engine.create_replica(ONE, 1 << 20, Bytes::new()).unwrap();
+    let (checksums, data) = blocks(&[7]);
+    let mut write = |seq, others| {
+        engine.write_with_marks(ONE, Seq(seq), 4096, &checksums, &data, Marks { lost: 0, others }).unwrap();
+    };
+    write(1, Others::Zeroed);
+    assert_eq!(format_of(&dir), 5);
+    // E8: the format is durable before the record is even written.
+    write(2, Others::Inherited);
+    (0..8).for_each(|seed| assert_eq!(format_of(&dir.crash(seed)), 6));
+
+    sync(&mut engine);
+    let (engine, _) = try_open(Arc::new(dir.crash(1)), 1).unwrap();
+    let runs = engine.changes(ONE, View::Live, Seq::ZERO, 0, 1 << 16).unwrap();
+    let runs: Vec<_> = runs.iter().map(|run| (run.blocks, run.state)).collect();
+    assert_eq!(runs, [(1, BlockState::Inherited), (1, BlockState::Data), (14, BlockState::Inherited)]);
 }
 
 #[test]

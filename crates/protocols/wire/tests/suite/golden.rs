@@ -38,7 +38,7 @@ fn a_write() {
         checksums: block_checksums(&data),
         data,
         prefers_journal: false,
-        lost: 0,
+        marks: Marks::NONE,
     };
     expect(&Message::Write(write), include_str!("golden/write.hex"), 4096);
 }
@@ -55,7 +55,7 @@ fn a_write_of_zeros() {
         checksums: block_checksums(&data),
         data,
         prefers_journal: false,
-        lost: 0,
+        marks: Marks::NONE,
     };
     let without_data = write.without_zeros().unwrap();
     assert_eq!(Write::from(without_data), write);

@@ -53,7 +53,7 @@ fn source() -> impl Strategy<Value = Source> {
 
 fn block_run() -> impl Strategy<Value = BlockRun> {
     use BlockState::*;
-    let state = prop::sample::select(vec![Data, Zero, Hole, Changed, Unchanged, InPlace]);
+    let state = prop::sample::select(vec![Data, Zero, Hole, Changed, Unchanged, InPlace, Inherited]);
     (1..=u32::MAX, state).prop_map(|(blocks, state)| BlockRun { blocks, state })
 }
 
@@ -191,13 +191,15 @@ fn io_messages() -> impl Strategy<Value = Message> {
                     checksums,
                     data,
                     prefers_journal,
-                    lost: 0,
+                    marks: Marks::NONE,
                 })
             }
         ),
-        (replica(), epoch(), seq(), any::<u16>(), blocks(4), any::<u16>()).prop_map(
-            |(replica, epoch, seq, extent, (checksums, data), lost)| {
-                let (offset, lost) = (u64::from(extent) << 16, lost & ((1 << checksums.len()) - 1) | 1);
+        (replica(), epoch(), seq(), any::<u16>(), blocks(4), any::<u16>(), 0_usize..3).prop_map(
+            |(replica, epoch, seq, extent, (checksums, data), lost, others)| {
+                let offset = (u64::from(extent) << 16) + u64::from(extent % 12) * BLOCK_BYTES;
+                let others = [Others::Kept, Others::Zeroed, Others::Inherited][others];
+                let marks = Marks { lost: lost & ((1 << checksums.len()) - 1), others };
                 Message::Write(Write {
                     replica,
                     epoch,
@@ -206,7 +208,7 @@ fn io_messages() -> impl Strategy<Value = Message> {
                     checksums,
                     data,
                     prefers_journal: false,
-                    lost,
+                    marks,
                 })
             }
         ),
@@ -558,7 +560,7 @@ proptest! {
     /// Frames with a valid checksum, which anyone can compute: any kind with any meta and some data.
     #[test]
     fn garbage_with_a_good_checksum_never_panics(
-        kind in 0_u8..40, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
+        kind in 0_u8..45, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
     ) {
         let _ = Decoder::default().next(&mut sealed(kind, &meta, data_blocks * BLOCK_BYTES as usize));
     }

@@ -49,7 +49,7 @@ const HARMLESS_REQUESTS: &str = "CreateVolume UndeleteVolume ResizeVolume Modify
     RunPolicy Dismiss \
     ReportReplicas Attach Detach SetReservations AnnounceLogin Join";
 const HARMLESS_DUTIES: &str = "health read_back ended turns damage disk_errors groups reached comparisons gateway_events stranded \
-    awaited_notices nearby hosts links troubles setbacks abandoned abandoned_clones unclaimed_pins fault_events";
+    awaited_notices nearby hosts disk_format links troubles setbacks abandoned abandoned_clones unclaimed_pins fault_events";
 
 macro_rules! effects {
     (Cluster $cluster:tt Agent $agent:tt Identity $identity:tt Internal $internal:tt) => {

@@ -232,3 +232,51 @@ fn an_old_mover_is_refused() {
     assert_eq!(fleet.status(true).movers, []);
     assert!(fleet.call(heartbeat(v1::BackupTaskKind::Withdrawal)).unwrap().known);
 }
+
+#[test]
+fn the_newest_format_of_disks_waits_for_all_roles_and_then_shuts_older_ones_out() {
+    const OLD: &str = "0.5.0+d345549f";
+    let mut fleet = start(SMALL);
+    let heartbeat = |version: &str| v1::GatewayHeartbeatRequest {
+        gateway: "late".into(),
+        instance: vec![7; 16],
+        version: version.into(),
+        ..Default::default()
+    };
+    let allowed = |fleet: &mut Fleet, version: &str| {
+        for _ in 0..10 {
+            fleet.call(heartbeat(version)).unwrap();
+            fleet.run(Duration::from_secs(1));
+        }
+        fleet.call(heartbeat(version)).unwrap().disk_format
+    };
+    assert_eq!(allowed(&mut fleet, OLD), 0);
+    assert_eq!(allowed(&mut fleet, quoin_fleet::VERSION), 6);
+    assert_eq!(allowed(&mut fleet, OLD), 0, "a role can go back while no disk has the format");
+
+    let cluster_id = fleet.state().cluster_id().unwrap().0.to_vec();
+    let node = |version: &str, start_count| v1::RegisterNodeRequest {
+        cluster_id: cluster_id.clone(),
+        name: "late".into(),
+        disk: vec![9; 16],
+        start_count,
+        version: version.into(),
+        ..Default::default()
+    };
+    fleet.call(node(OLD, 1)).unwrap();
+    assert_eq!(allowed(&mut fleet, quoin_fleet::VERSION), 0, "an old node counts even if it is down");
+
+    fleet.nodes[0].disk_format = 6;
+    assert_eq!(allowed(&mut fleet, quoin_fleet::VERSION), 6);
+    let refusal = |role| {
+        format!(
+            "{role} late is too old for this cluster, whose disks have a newer format: upgrade it to 0.6.0 or later"
+        )
+    };
+    assert_eq!(fleet.call(heartbeat(OLD)).unwrap().refused, refusal("gateway"));
+    assert_eq!(fleet.call(node(OLD, 2)).unwrap_err().message, refusal("storage node"));
+    let kinds = vec![v1::BackupTaskKind::Withdrawal.into()];
+    let mover =
+        v1::MoverHeartbeatRequest { name: "late".into(), instance: vec![8; 16], kinds, ..Default::default() };
+    assert_eq!(fleet.call(mover).unwrap_err().message, refusal("mover"));
+}

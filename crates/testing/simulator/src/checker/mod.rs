@@ -211,9 +211,9 @@ impl Observer {
             Message::Write(write) => {
                 let Some(segment) = self.segment_of(write.replica) else { return };
                 let sent = Sent { segment, epoch: write.epoch, seq: write.seq };
-                if write.lost != 0 {
+                if write.marks.lost != 0 {
                     let offset = self.of(segment.volume).eras.start_of(segment) + write.offset;
-                    let result = self.harm.recorded_as_lost(segment.volume, offset, write.lost);
+                    let result = self.harm.recorded_as_lost(segment.volume, offset, write.marks.lost);
                     self.note(result);
                 }
                 let plain = match self.keys.sent(segment, write.offset, &write.data) {

@@ -84,6 +84,11 @@ pub(super) fn bytes_of(content: &ExtentContent) -> Result<Vec<u8>, String> {
     Ok(whole)
 }
 
+/// F6: the blocks that are marked as inherited.
+pub(super) fn marks_of(content: &ExtentContent) -> u16 {
+    quoin_types::extent::inherited_blocks(content.zero_mask, &content.checksums)
+}
+
 /// As much of an extent as a copy has.
 pub(super) fn read(
     engine: &mut Engine,
@@ -129,7 +134,8 @@ fn compare(
     bytes: u64,
 ) -> Result<(), String> {
     for (a, b) in ours.iter().zip(theirs) {
-        if ((a.zero_mask ^ b.zero_mask) & blocks_within(a.extent, bytes)) != 0 || a.data != b.data {
+        let different = (a.zero_mask ^ b.zero_mask) | (marks_of(a) ^ marks_of(b));
+        if different & blocks_within(a.extent, bytes) != 0 || a.data != b.data {
             return Err(format!(
                 "replicas {one} and {other} differ at extent {} (versions {} and {})",
                 a.extent.0, a.version, b.version

@@ -5,7 +5,7 @@
 //! checked against the era in which it was taken. Blocks that no disk has by then are [`LOST`], and only those are left out.
 
 use super::exempt;
-use super::replicas_converge::{Shown, bytes_of, open_disks, read};
+use super::replicas_converge::{Shown, bytes_of, marks_of, open_disks, read};
 use super::snapshot_is_a_cut::{Windows, Writes};
 use crate::queue::Nanos;
 use crate::world::{World, offset_of, registers};
@@ -191,7 +191,7 @@ impl Contents {
         Ok(history)
     }
 
-    /// Reads a snapshot from the disks. Extents without a version are those of its source.
+    /// Reads a snapshot from the disks. Extents without a version, and marked blocks, are those of its source.
     fn read(
         &self,
         world: &World,
@@ -208,15 +208,14 @@ impl Contents {
         for (index, (segment, bytes)) in (0..).zip(parts) {
             for (extent, bytes) in (0..).map(ExtentIndex).zip(bytes.chunks_mut(EXTENT_BYTES as usize)) {
                 let content = gather(world, engines, segment, snapshot.id, extent)?;
-                if content.version > Seq::ZERO {
-                    let at = index * volume.segment_bytes + extent.byte_offset();
-                    bytes.copy_from_slice(&world.observer.keys.plain(
-                        volume.id,
-                        at,
-                        &bytes_of(&content).ok()?,
-                    ));
-                }
-                for (block, bytes) in bytes.chunks_mut(BLOCK_BYTES as usize).enumerate() {
+                let at = index * volume.segment_bytes + extent.byte_offset();
+                let (own, marked) = (bytes_of(&content).ok()?, marks_of(&content));
+                let blocks = bytes.chunks_mut(BLOCK_BYTES as usize).zip(own.chunks(BLOCK_BYTES as usize));
+                for (block, (bytes, own)) in (0..).zip(blocks) {
+                    if content.version > Seq::ZERO && marked >> block & 1 == 0 {
+                        let at = at + block * BLOCK_BYTES;
+                        bytes.copy_from_slice(&world.observer.keys.plain(volume.id, at, own));
+                    }
                     if content.loss.blocks >> block & 1 == 1 {
                         mark!("source.snapshot_begins_with_a_lost_block");
                         bytes.fill(u8::MAX);

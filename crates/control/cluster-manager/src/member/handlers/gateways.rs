@@ -54,7 +54,8 @@ pub(crate) fn attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<
 fn has_known_version(request: &v1::AttachRequest, cx: &Context<'_>) -> Result<bool, Refused> {
     let (name, instance) = (&request.gateway, instance_id(&request.instance)?);
     if !request.version.is_empty() {
-        return versions::check(format_args!("gateway {name}"), &request.version).map(|()| true);
+        return versions::check_with_disks(format_args!("gateway {name}"), &request.version, cx.live)
+            .map(|()| true);
     }
     if let Some(why) = cx.live.why_too_old(name, instance) {
         return Err(Refused::precondition(versions::TOO_OLD, why.text.clone(), ""));
@@ -201,7 +202,9 @@ pub(crate) fn heartbeat(
             check_member_name(&request.gateway, "a gateway")?;
             let gateway = GatewayId(request.gateway.clone());
             // A gateway shows why it may not use its name, but not why a heartbeat has failed.
-            if let Err(refused) = versions::check(format_args!("gateway {gateway}"), &request.version) {
+            if let Err(refused) =
+                versions::check_with_disks(format_args!("gateway {gateway}"), &request.version, cx.live)
+            {
                 cx.live.gateway_too_old(&gateway.0, instance_id(&request.instance)?, refused.message.clone());
                 return Ok(name_refused(refused.message, cx));
             }
@@ -241,6 +244,7 @@ pub(crate) fn heartbeat(
             questions: cx.live.questions_for(Role::Gateway, &request.gateway),
             stamp: Some(cx.live.stamp()),
             nearby: cx.duties.nearby.news_for(request),
+            disk_format: cx.duties.disk_format.allowed(),
             report_again: cx.live.wants_report(&GatewayId(request.gateway.clone())),
             ..heartbeat_reply(cx)
         })),

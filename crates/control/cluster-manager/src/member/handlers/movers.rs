@@ -45,6 +45,9 @@ pub(crate) fn heartbeat(
         return Ok(Step::Answer(reply));
     }
     let report = report(request, cx.live.now())?;
+    if !report.can_mark && versions::has_newest_disks(cx.live) {
+        return Err(versions::behind_disks(format_args!("mover {}", request.name)));
+    }
     cx.hurry |= report.left || !report.results.is_empty();
     if !cx.live.hear_mover(instance, report) {
         let message = format!("a cluster has at most {MOVERS_MAX} movers");

@@ -15,7 +15,7 @@ use quoin_types::limits::COPY_SIZES_MAX;
 use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, ReplicaId, SegmentId, StartMark, VolumeId};
 use std::time::Duration;
 
-/// The format that every disk is to have (rule E8). A later one may only be ordered once all roles know it.
+/// The format that every disk is to have (rule E8). A storage node of version 0.5.0 waits for this order.
 const DISK_FORMAT: u32 = 5;
 
 pub(crate) fn register(
@@ -35,7 +35,7 @@ pub(crate) fn register(
 }
 
 fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next<v1::RegisterNodeReply> {
-    versions::check(format_args!("storage node {}", request.name), &request.version)?;
+    versions::check_with_disks(format_args!("storage node {}", request.name), &request.version, cx.live)?;
     match cx.trigger.clone() {
         Trigger::Arrived => return Ok(Step::Read),
         Trigger::Applied(result) => {
@@ -258,6 +258,7 @@ pub(crate) fn heartbeat(
         known = record_report(node, disk_id(&request.disk)?, start_count, report, cx);
         cx.hurry = known && request.leaving;
         if let Some(node) = cx.state.nodes().get(&node).filter(|_| known) {
+            cx.live.hear_disk_format(request.disk_format);
             space_since = cx.live.record_space(cx.state, node, request);
             cx.live.hear_exposed_files(format_args!("storage node {}", node.name), &request.exposed_files);
             cx.live.hear_node_clock(node.id, request.unix_ms, cx.unix_ms);
@@ -325,7 +326,7 @@ fn record_report(
     cx: &mut Context<'_>,
 ) -> bool {
     let this_start = |node: &&Node| node.disk == disk && node.start_count == start_count;
-    let is_recent = |node: &&Node| versions::check(&node.name, &node.version).is_ok();
+    let is_recent = |node: &&Node| versions::check_with_disks(&node.name, &node.version, cx.live).is_ok();
     let node = cx.state.nodes().get(&node).filter(this_start).filter(is_recent);
     if let Some(node) = node {
         cx.live.record_node_report(node, report);

@@ -143,7 +143,12 @@ impl Volume {
                 plain,
             ),
         };
-        Operation::Write { offset, checksums: quoin_wire::block_checksums(&data), data, lost: 0 }
+        Operation::Write {
+            offset,
+            checksums: quoin_wire::block_checksums(&data),
+            data,
+            marks: quoin_wire::Marks::NONE,
+        }
     }
 
     /// The plain data of the volume's own blocks, which begin at this byte of the volume.

@@ -1,7 +1,8 @@
-//! A volume with a source: a clone, or a volume that was rolled back or restored (rules F1–F5, F8, F9).
+//! A volume with a source: a clone, or a volume that was rolled back or restored (rules F1–F6, F8, F9).
 //!
 //! An extent that has no version from after the mark is *inherited*, and is read from the source. All others are the
-//! volume's *own*. Nothing about this is stored: the gateway asks a replica, and remembers the answer in [`facts`].
+//! volume's *own*, except for blocks that they mark as inherited. The gateway asks a replica, and remembers the answer in
+//! [`facts`].
 //!
 //! Each piece of a request is either carried out at once, or names the first thing that it lacks, a [`Need`]. Then it
 //! waits, and is tried again from the start when something has happened to its extents.
@@ -27,8 +28,9 @@ use facts::{Facts, Topic};
 use losses::Remnants;
 use quoin_replication::reader::{self, Answer, SnapshotRef};
 use quoin_replication::writer::{Completion, Failure, Token};
+use quoin_types::block::mask_of;
 use quoin_types::collections::{HashMap, HashSet};
-use quoin_types::{EXTENT_BYTES, Moment};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Moment};
 use reads::Look;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -66,7 +68,7 @@ pub(in crate::core) enum SourceOrder {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Content {
     Own,
-    /// It is inherited, and the source has data there.
+    /// It is inherited and the source has data there, or it inherits some of its blocks.
     Data,
     /// It is inherited, and all zeros.
     Hole,
@@ -115,9 +117,9 @@ enum Task {
         fetch: Token,
         offset: u64,
     },
-    /// A write that makes these extents the volume's own, if it completes.
+    /// A write that makes these bytes the volume's own, if it completes.
     Claim {
-        extents: Range<u64>,
+        bytes: Range<u64>,
         cause: Cause,
     },
     /// F4: the flush after the last fill.
@@ -130,8 +132,8 @@ pub(super) struct Source {
     spec: SourceSpec,
     facts: Facts,
     tasks: BTreeMap<Token, Task>,
-    /// F1: the extents of each [`Task::Claim`] that were not known to be the volume's own.
-    claims: HashMap<u64, Token>,
+    /// F1: for each extent, the number of [`Task::Claim`]s that touch it.
+    claims: HashMap<u64, u32>,
     /// The extents that are being fetched for partial changes.
     fetching: HashSet<u64>,
     /// What each [`Task::Fetch`] has gathered that goes block by block.
@@ -184,20 +186,28 @@ impl Source {
         if self.fact(Topic::Own, extent)? {
             return Ok(Content::Own);
         }
-        Ok(if self.fact(Topic::Data, extent)? { Content::Data } else { Content::Hole })
+        let has_data = self.facts.own_blocks(extent) != 0 || self.fact(Topic::Data, extent)?;
+        Ok(if has_data { Content::Data } else { Content::Hole })
     }
 }
 
-/// The value for the first of these extents, and those from there on that have the same.
-fn run_of<T: PartialEq>(extents: Range<u64>, value_of: impl Fn(u64) -> T) -> (Range<u64>, T) {
-    let value = value_of(extents.start);
-    let end = (extents.start + 1..extents.end).find(|extent| value_of(*extent) != value);
-    (extents.start..end.unwrap_or(extents.end), value)
+/// The value for the first of these extents or blocks, and those from there on that have the same.
+fn run_of<T: PartialEq>(all: Range<u64>, value_of: impl Fn(u64) -> T) -> (Range<u64>, T) {
+    let value = value_of(all.start);
+    let end = (all.start + 1..all.end).find(|other| value_of(*other) != value);
+    (all.start..end.unwrap_or(all.end), value)
 }
 
 /// The extents that these bytes touch.
 fn extents_of(bytes: &Range<u64>) -> Range<u64> {
     bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES)
+}
+
+/// The blocks of an extent that these bytes cover, one bit each.
+fn blocks_in(extent: u64, bytes: &Range<u64>) -> u16 {
+    let start = extent * EXTENT_BYTES;
+    let block = |at: u64| ((at.clamp(start, start + EXTENT_BYTES) - start) / BLOCK_BYTES) as u32;
+    mask_of(block(bytes.start)..block(bytes.end))
 }
 
 fn bytes_of(extents: &Range<u64>) -> Range<u64> {
@@ -363,9 +373,7 @@ impl Volume {
         };
         match task {
             Task::Learn { topic, extents } => self.learned(topic, &extents, outcome, now, links),
-            Task::Claim { extents, cause } => {
-                self.claim_ended(token, &extents, cause, outcome.map(drop), now, links);
-            }
+            Task::Claim { bytes, cause } => self.claim_ended(&bytes, cause, outcome.map(drop), now, links),
             Task::Flush if outcome.is_ok() => self.fills_were_flushed(now, links),
             Task::Flush => {}
             Task::Read { .. } | Task::Fetch { .. } | Task::FetchBlock { .. } => {

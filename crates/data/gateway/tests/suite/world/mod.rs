@@ -93,6 +93,8 @@ pub(crate) struct World {
     pub(crate) turns: turns::Turns,
     /// How often rot has hit the checksum of a map entry. A node can put that right by itself (E11).
     pub(crate) checksums_rotted: u64,
+    /// What the managers allow the next gateway.
+    pub(crate) disk_format: u32,
 }
 
 /// All times are shorter than in reality, so that leases begin and end within a few thousand steps.
@@ -149,6 +151,7 @@ impl World {
             now: Moment::from_nanos(1_000_000_000),
             random: Random::new(seed),
             checksums_rotted: 0,
+            disk_format: 6,
             core: Core::new(InstanceId([1; 16]), RETAINED_BYTES, timing()),
             slots: Vec::new(),
             spec,
@@ -342,6 +345,7 @@ impl World {
     }
 
     fn attach(&mut self) {
+        self.core.set_disk_format(self.disk_format);
         self.epoch += 1;
         // The managers know of no other gateway that ever had the volume.
         let (epoch, unbroken_since) = (Epoch(self.epoch), Epoch(1));
@@ -795,6 +799,16 @@ impl World {
     pub(crate) fn damage(&self, index: usize) -> (u64, u64) {
         let counters = self.slots[index].node.as_ref().unwrap().counters();
         (counters.damage_found, counters.repaired)
+    }
+
+    /// A node that runs.
+    pub(crate) fn node(&self, index: usize) -> &Node {
+        self.slots[index].node.as_ref().unwrap()
+    }
+
+    /// How many writes are on their way to a node.
+    pub(crate) fn writes_to(&self, index: usize) -> usize {
+        self.slots[index].to_node.iter().filter(|message| matches!(message, Message::Write(_))).count()
     }
 
     pub(crate) fn nodes(&self) -> usize {

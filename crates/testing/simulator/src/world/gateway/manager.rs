@@ -47,6 +47,7 @@ impl World {
                     (self.running_gateway(index), reply(answer))
                 {
                     running.first().control.on_heartbeat_reply(&reply);
+                    running.shards.iter_mut().for_each(|shard| shard.core.set_disk_format(reply.disk_format));
                     for order in running.first().control.take_key_orders(&reply) {
                         self.fetch_keys(index, KeyWork::Order(order));
                     }

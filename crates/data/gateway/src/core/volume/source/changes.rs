@@ -1,15 +1,28 @@
-//! Clients' changes of a volume with a source (rules F1, F3).
+//! Clients' changes of a volume with a source (rules F1, F3, F6).
 //!
-//! The first version after the mark makes a whole extent the volume's own. So the operation that gives it must leave all
-//! of the extent right, by itself: whatever was to follow it may never happen.
+//! The first version after the mark ends a whole extent's inheritance. So the operation that gives it must leave all of the
+//! extent right, by itself: whatever was to follow it may never happen.
 
-use super::facts::Topic;
-use super::{Cause, Content, LinkTable, Need, Source, Task, Volume, bytes_of, extents_of, run_of};
+use super::{Cause, Content, LinkTable, Need, Source, Task, Volume, blocks_in, bytes_of, extents_of, run_of};
 use crate::core::volume::{Delayed, DelayedChange};
 use quoin_replication::writer::{Failure, Operation, Token};
 use quoin_types::limits::ERASE_BYTES_MAX;
-use quoin_types::{EXTENT_BYTES, Moment, mark};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Moment, mark};
+use quoin_wire::{Marks, Others};
 use std::ops::Range;
+
+/// E8: the first format of disks in which an extent can inherit single blocks.
+const MARKS_DISK_FORMAT: u32 = 6;
+
+/// How a client's write is made.
+enum Way {
+    /// As it is. Afterwards, these bytes are the volume's own.
+    Plain(Range<u64>),
+    /// F6: it marks the rest of its extent as inherited.
+    Marking,
+    /// As two writes, of which the second begins at this byte. One of them has to mark the rest of its extent.
+    CutAt(u64),
+}
 
 /// The extents that these bytes cover only in part.
 fn partly_covered(bytes: &Range<u64>) -> impl Iterator<Item = u64> {
@@ -17,17 +30,31 @@ fn partly_covered(bytes: &Range<u64>) -> impl Iterator<Item = u64> {
 }
 
 impl Source {
-    /// F1: whether these bytes may be written. Nothing need be known about extents that are replaced as a whole.
-    fn admits_write(&self, bytes: &Range<u64>) -> Result<(), Need> {
-        if extents_of(bytes).any(|extent| self.is_claimed(extent)) {
+    /// F1: whether and how these bytes may be written. Nothing need be known about extents that are replaced as a whole.
+    /// Those that end by `marks_below` may have blocks marked as inherited.
+    fn admits_write(&self, bytes: &Range<u64>, marks_below: u64) -> Result<Way, Need> {
+        let is_new = |extent: &u64| self.facts.own_blocks(*extent) == 0;
+        if extents_of(bytes).filter(is_new).any(|extent| self.is_claimed(extent)) {
             return Err(Need::Wait);
         }
-        partly_covered(bytes).try_for_each(|extent| match self.content(extent)? {
-            Content::Own => Ok(()),
-            // The replicas have never had anything there either.
-            Content::Hole if self.spec.mark.is_none() => Ok(()),
-            Content::Data | Content::Hole => Err(Need::Fill(extent)),
-        })
+        let mut own = bytes.clone();
+        for extent in partly_covered(bytes).filter(is_new) {
+            let whole = bytes_of(&(extent..extent + 1));
+            match self.content(extent)? {
+                Content::Own => {}
+                // The replicas have never had anything there either.
+                Content::Hole if self.spec.mark.is_none() => {
+                    own = own.start.min(whole.start)..own.end.max(whole.end);
+                }
+                Content::Data if whole.end <= marks_below => {
+                    let mut borders = [whole.start, whole.end].into_iter();
+                    let border = borders.find(|border| bytes.start < *border && *border < bytes.end);
+                    return Ok(border.map_or(Way::Marking, Way::CutAt));
+                }
+                Content::Data | Content::Hole => return Err(Need::Fill(extent)),
+            }
+        }
+        Ok(Way::Plain(own))
     }
 
     /// The contents of the extents to be zeroed, in runs. Those with the source's data are covered completely.
@@ -61,7 +88,7 @@ impl Volume {
         &mut self,
         request: u64,
         segment: usize,
-        operation: Operation,
+        mut operation: Operation,
         durable: bool,
         now: Moment,
         links: &mut LinkTable,
@@ -69,11 +96,33 @@ impl Volume {
         let Some(source) = &self.source else { return };
         let (offset, length) = operation.range();
         let bytes = self.bytes_of_volume(segment, offset, length);
-        let need = match operation {
-            Operation::Write { .. } => match source.admits_write(&bytes) {
-                Ok(()) => {
+        // F6: a volume that is being filled would only put the fill off. No fill could reach blocks beyond the end.
+        let is_thin_clone = source.spec.mark.is_none() && !source.spec.is_backup && !source.spec.fill;
+        let marks_below =
+            if is_thin_clone && links.disk_format >= MARKS_DISK_FORMAT { self.spec.size_bytes } else { 0 };
+        let need = match &mut operation {
+            Operation::Write { checksums, data, marks, .. } => match source.admits_write(&bytes, marks_below)
+            {
+                Ok(Way::Plain(own)) => {
                     let token = self.replicate(request, segment, operation, durable, now, links);
-                    return self.claim(token, extents_of(&bytes), Cause::Request);
+                    return self.claim(token, own, Cause::Request);
+                }
+                Ok(Way::Marking) => {
+                    mark!("source.blocks_marked_as_inherited");
+                    marks.others = Others::Inherited;
+                    let token = self.replicate(request, segment, operation, durable, now, links);
+                    return self.claim(token, bytes, Cause::Request);
+                }
+                Ok(Way::CutAt(border)) => {
+                    let first_bytes = border - bytes.start;
+                    let second = Operation::Write {
+                        offset: offset + first_bytes,
+                        checksums: checksums.split_off((first_bytes / BLOCK_BYTES) as usize),
+                        data: data.split_off(first_bytes as usize),
+                        marks: Marks::NONE,
+                    };
+                    self.change_with_source(request, segment, operation, durable, now, links);
+                    return self.change_with_source(request, segment, second, durable, now, links);
                 }
                 Err(need) => need,
             },
@@ -117,7 +166,7 @@ impl Volume {
                         let length = ERASE_BYTES_MAX.min(run.end - from);
                         let erase = Operation::Erase { offset: from - base, length };
                         let token = self.replicate(request, segment, erase, durable, now, links);
-                        self.claim(token, extents_of(&(from..from + length)), Cause::Request);
+                        self.claim(token, from..from + length, Cause::Request);
                     }
                 }
             }
@@ -144,41 +193,36 @@ impl Volume {
         }
     }
 
-    /// F1: a write to these extents was submitted. That proves nothing, because it can still be withdrawn or find no
-    /// room. Until it ends, other requests for them wait.
-    pub(super) fn claim(&mut self, token: Token, extents: Range<u64>, cause: Cause) {
+    /// F1: a write was submitted that makes these bytes the volume's own. That proves nothing, because it can still be
+    /// withdrawn or find no room. Until it ends, whatever depends on the origin of their extents waits.
+    pub(super) fn claim(&mut self, token: Token, bytes: Range<u64>, cause: Cause) {
         let Some(source) = &mut self.source else { return };
-        let before = source.claims.len();
-        for extent in extents.clone() {
-            if !source.is_own(extent) {
-                source.claims.insert(extent, token);
-            }
-        }
-        if source.claims.len() > before {
-            source.tasks.insert(token, Task::Claim { extents, cause });
+        if extents_of(&bytes).any(|extent| blocks_in(extent, &bytes) & !source.facts.own_blocks(extent) != 0)
+        {
+            extents_of(&bytes).for_each(|extent| *source.claims.entry(extent).or_default() += 1);
+            source.tasks.insert(token, Task::Claim { bytes, cause });
         }
     }
 
     /// The write of a claim has completed, or will never happen.
     pub(super) fn claim_ended(
         &mut self,
-        token: Token,
-        extents: &Range<u64>,
+        bytes: &Range<u64>,
         cause: Cause,
         outcome: Result<(), Failure>,
         now: Moment,
         links: &mut LinkTable,
     ) {
         let Some(source) = &mut self.source else { return };
+        let extents = extents_of(bytes);
         for extent in extents.clone() {
-            if source.claims.get(&extent) == Some(&token) {
-                source.claims.remove(&extent);
-            }
+            let others = source.claims.remove(&extent).expect("a claim is counted") - 1;
+            source.claims.extend((others > 0).then_some((extent, others)));
             if outcome.is_ok() {
-                source.facts.set(Topic::Own, extent, true);
+                source.facts.add_own_blocks(extent, blocks_in(extent, bytes));
             }
         }
-        self.fill_ended(extents, cause, outcome.err(), now, links);
+        self.fill_ended(&extents, cause, outcome.err(), now, links);
     }
 
     /// Writes were taken back before they got a seq.
@@ -190,9 +234,9 @@ impl Volume {
     ) {
         for token in tokens {
             let task = self.source.as_mut().and_then(|source| source.tasks.remove(token));
-            if let Some(Task::Claim { extents, cause }) = task {
+            if let Some(Task::Claim { bytes, cause }) = task {
                 // Only the waiting pieces learn of it, and they do not care why.
-                self.claim_ended(*token, &extents, cause, Err(Failure::NoSpace), now, links);
+                self.claim_ended(&bytes, cause, Err(Failure::NoSpace), now, links);
             }
         }
     }

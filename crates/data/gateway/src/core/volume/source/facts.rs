@@ -15,7 +15,7 @@ const _: () = assert!(SEGMENT_BYTES_MAX <= u64::BITS as u64 * REGION_EXTENTS * E
 /// A question about an extent.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Topic {
-    /// Has it changed since the mark? This only ever turns from no to yes.
+    /// Has it changed since the mark, and does it inherit no block? This only ever turns from no to yes.
     Own,
     /// Does the source have data there?
     Data,
@@ -29,6 +29,9 @@ pub(super) enum Topic {
 struct Region {
     known: [u64; WORDS],
     yes: [u64; WORDS],
+    /// F6: for [`Topic::Own`], the blocks of each extent that are its own, even if that is not `known` for all of them.
+    /// It is empty until some extent has only a few.
+    blocks: Vec<u16>,
     /// Whether a question is in flight. The region then stays, because it must remember which extents are written
     /// meanwhile: the answer may be older than those writes.
     is_asked: bool,
@@ -75,6 +78,8 @@ pub(super) struct Facts {
     regions: HashMap<(Topic, u64), Box<Region>>,
     /// Their keys, the oldest first.
     order: VecDeque<(Topic, u64)>,
+    /// How many of them list blocks.
+    with_blocks: usize,
     /// For each segment, a bit for each region in which all answers were no. Most of a thin volume is like that. These
     /// are never forgotten, so [`Topic::Own`] has none.
     blank: HashMap<(Topic, u64), u64>,
@@ -86,6 +91,7 @@ impl Facts {
             segment_extents,
             regions: HashMap::default(),
             order: VecDeque::new(),
+            with_blocks: 0,
             blank: HashMap::default(),
         }
     }
@@ -129,14 +135,35 @@ impl Facts {
         let first = self.region_of(extent).start;
         let region = self.regions.entry((topic, first)).or_insert_with(|| {
             self.order.push_back((topic, first));
-            Box::new(Region { known: [0; WORDS], yes: [0; WORDS], is_asked: false, has_failed: false })
+            let (known, yes) = ([0; WORDS], [0; WORDS]);
+            Box::new(Region { known, yes, blocks: Vec::new(), is_asked: false, has_failed: false })
         });
         (region, first)
     }
 
-    /// Notes an answer.
-    pub(super) fn set(&mut self, topic: Topic, extent: u64, yes: bool) {
-        self.set_all(topic, extent..extent + 1, yes);
+    /// The blocks of an extent that are known to be its own, one bit each.
+    pub(super) fn own_blocks(&self, extent: u64) -> u16 {
+        let first = self.region_of(extent).start;
+        match self.regions.get(&(Topic::Own, first)) {
+            Some(region) if region.get(extent - first) == Some(true) => u16::MAX,
+            Some(region) => region.blocks.get((extent - first) as usize).copied().unwrap_or(0),
+            None => 0,
+        }
+    }
+
+    /// Notes that these blocks of an extent are its own. That says nothing about the others.
+    pub(super) fn add_own_blocks(&mut self, extent: u64, blocks: u16) {
+        let own = self.own_blocks(extent) | blocks;
+        let (region, first) = self.region(Topic::Own, extent);
+        let at = extent - first;
+        if own == u16::MAX {
+            region.set(at..at + 1, true);
+        } else if own != 0 {
+            let is_first = region.blocks.is_empty();
+            region.blocks.resize(REGION_EXTENTS as usize, 0);
+            region.blocks[at as usize] = own;
+            self.with_blocks += usize::from(is_first);
+        }
     }
 
     /// Notes the same answer for many extents.
@@ -179,6 +206,7 @@ impl Facts {
 
     pub(super) fn memory_bytes(&self) -> usize {
         self.regions.len() * size_of::<Region>()
+            + self.with_blocks * REGION_EXTENTS as usize * size_of::<u16>()
     }
 
     /// Forgets the oldest regions, until the rest fits. Those with an extent in `needed` stay: a piece that needs two
@@ -190,8 +218,8 @@ impl Facts {
             let Some(key) = self.order.pop_front_if(|_| is_too_large) else { return };
             if needed.contains(&key.1) || self.regions[&key].is_asked {
                 self.order.push_back(key);
-            } else {
-                self.regions.remove(&key);
+            } else if self.regions.remove(&key).is_some_and(|region| !region.blocks.is_empty()) {
+                self.with_blocks -= 1;
             }
         }
     }
@@ -228,18 +256,29 @@ mod tests {
         let mut facts = Facts::new(8);
         assert_eq!(facts.begin_question(Topic::Own, 11), Some(8..16));
         assert_eq!(facts.begin_question(Topic::Own, 12), None);
-        facts.set(Topic::Own, 9, true);
+        facts.add_own_blocks(9, u16::MAX);
         facts.shrink_to(0, [].into_iter());
-        (8..12).for_each(|extent| facts.set(Topic::Own, extent, false));
+        facts.set_all(Topic::Own, 8..12, false);
         facts.end_question(Topic::Own, 8, false);
         assert_eq!([8, 9, 12].map(|extent| facts.get(Topic::Own, extent)), [Some(false), Some(true), None]);
         assert_eq!(facts.get(Topic::Data, 9), None);
     }
 
     #[test]
+    fn single_blocks_add_up_but_say_nothing_about_the_others() {
+        let mut facts = Facts::new(8);
+        facts.add_own_blocks(1, 0x00ff);
+        assert_eq!((facts.get(Topic::Own, 1), facts.own_blocks(1)), (None, 0x00ff));
+        facts.add_own_blocks(1, 0xff00);
+        assert_eq!(facts.get(Topic::Own, 1), Some(true));
+        facts.shrink_to(0, [].into_iter());
+        assert_eq!((facts.own_blocks(1), facts.memory_bytes()), (0, 0));
+    }
+
+    #[test]
     fn after_a_failure_questions_begin_with_the_needed_extent() {
         let mut facts = Facts::new(8);
-        facts.set(Topic::Own, 0, false);
+        facts.set_all(Topic::Own, 0..1, false);
         assert_eq!(facts.begin_question(Topic::Own, 5), Some(1..8));
         facts.end_question(Topic::Own, 1, true);
         assert_eq!(facts.begin_question(Topic::Own, 5), Some(5..8));
@@ -248,7 +287,7 @@ mod tests {
     #[test]
     fn the_oldest_regions_go_unless_they_are_needed() {
         let mut facts = Facts::new(8);
-        [0, 8, 16, 24].into_iter().for_each(|extent| facts.set(Topic::Data, extent, true));
+        [0, 8, 16, 24].into_iter().for_each(|extent| facts.set_all(Topic::Data, extent..extent + 1, true));
         facts.shrink_to(2 * size_of::<Region>(), [3].into_iter());
         let kept = [0, 8, 16, 24].map(|extent| facts.get(Topic::Data, extent).is_some());
         assert_eq!(kept, [true, false, false, true]);

@@ -5,8 +5,9 @@ use super::{Cause, Content, LinkTable, Need, Task, Volume, bytes_of, run_of};
 use bytes::Bytes;
 use quoin_replication::reader;
 use quoin_replication::writer::{Failure, Operation, Request};
-use quoin_types::block::is_zeros;
-use quoin_types::{Moment, mark};
+use quoin_types::block::{is_zeros, mask_of, runs_of};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Moment, mark};
+use quoin_wire::{Marks, Others};
 use std::ops::Range;
 
 /// Reads cause no further fills while so many extents are being fetched for clients.
@@ -110,9 +111,23 @@ impl Volume {
             // F1: clients may have written meanwhile.
             let is_inherited = |extent| source.content(extent) == Ok(Content::Data);
             let has_data = |extent| is_inherited(extent).then(|| !is_zeros(&data_of(&(extent..extent + 1))));
-            let (run, has_data) = run_of(rest.clone(), has_data);
+            let own_blocks = |extent| source.facts.own_blocks(extent);
+            let (run, (has_data, own)) =
+                run_of(rest.clone(), |extent| (has_data(extent), own_blocks(extent)));
             rest.start = run.end;
             match has_data {
+                Some(_) if own != 0 => {
+                    for extent in run {
+                        self.put_blocks(
+                            extent,
+                            &data_of(&(extent..extent + 1)),
+                            (!own, 0),
+                            cause,
+                            now,
+                            links,
+                        );
+                    }
+                }
                 Some(has_data) => {
                     self.put(run.clone(), has_data.then(|| (data_of(&run), 0)), cause, now, links);
                 }
@@ -131,19 +146,55 @@ impl Volume {
         now: Moment,
         links: &mut LinkTable,
     ) {
-        let (bytes, (segment, offset, _)) = (bytes_of(&extents), self.place_of(extents.start));
+        let (bytes, (_, offset, _)) = (bytes_of(&extents), self.place_of(extents.start));
         let operation = match data {
             Some((mut data, lost)) => {
                 // Blocks beyond the end of the volume could never be trimmed.
                 data.truncate((self.spec.size_bytes - bytes.start) as usize);
                 let checksums = quoin_wire::block_checksums(&data);
                 let lost = lost & !u16::MAX.unbounded_shl(checksums.len() as u32);
-                Operation::Write { offset, checksums, data, lost }
+                let marks = if lost == 0 { Marks::NONE } else { Marks { lost, others: Others::Zeroed } };
+                Operation::Write { offset, checksums, data, marks }
             }
             None => Operation::Erase { offset, length: bytes.end - bytes.start },
         };
+        self.send_fill(operation, bytes, cause, now, links);
+    }
+
+    /// Sends an operation that makes these bytes the volume's own.
+    fn send_fill(
+        &mut self,
+        operation: Operation,
+        bytes: Range<u64>,
+        cause: Cause,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        let (segment, ..) = self.place_of(bytes.start / EXTENT_BYTES);
         let token = self.send(segment, Request::Replicate { operation, durable: false }, now, links);
-        self.claim(token, extents, cause);
+        self.claim(token, bytes, cause);
+    }
+
+    /// F6: stores the `wanted` blocks of an extent's data, and leaves the others as they are. Some may be lost.
+    pub(super) fn put_blocks(
+        &mut self,
+        extent: u64,
+        data: &Bytes,
+        (wanted, lost): (u16, u16),
+        cause: Cause,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        mark!("source.filled_around_own_blocks");
+        let (start, (_, offset, _)) = (extent * EXTENT_BYTES, self.place_of(extent));
+        for run in runs_of(wanted) {
+            let [from, to] = [run.start, run.end].map(|block| u64::from(block) * BLOCK_BYTES);
+            let data = data.slice(from as usize..to as usize);
+            let marks = Marks { lost: (lost & mask_of(run.clone())) >> run.start, others: Others::Kept };
+            let checksums = quoin_wire::block_checksums(&data);
+            let operation = Operation::Write { offset: offset + from, checksums, data, marks };
+            self.send_fill(operation, start + from..start + to, cause, now, links);
+        }
     }
 
     /// A write to inherited extents has ended, or a fill has failed before its write.

@@ -117,11 +117,16 @@ impl Volume {
             let data = rest.split_to(EXTENT_BYTES as usize);
             // F1: clients may have written meanwhile.
             let is_inherited = self.source.as_ref().is_some_and(|it| it.content(extent) == Ok(Content::Data));
+            let own = self.source.as_ref().map_or(0, |source| source.facts.own_blocks(extent));
+            let lost = lost & !own;
             if lost == 0 || !is_inherited {
                 self.put_inherited(&(extent..extent + 1), &data, cause, now, links);
             } else if !may_return || self.is_about_to_overwrite(extent, lost) {
                 mark!("source.filled_around_a_lost_block");
-                self.put(extent..extent + 1, Some((data, lost)), cause, now, links);
+                match own {
+                    0 => self.put(extent..extent + 1, Some((data, lost)), cause, now, links),
+                    _ => self.put_blocks(extent, &data, (!own, lost), cause, now, links),
+                }
             } else {
                 outcome = Err(Failure::DamagedInReach);
             }

@@ -4,7 +4,7 @@ use super::facts::{REGION_EXTENTS, Topic};
 use super::{LinkTable, Need, SizedSnapshot, Task, Volume, bytes_of, extents_of};
 use quoin_replication::reader;
 use quoin_replication::writer::{Failure, Request};
-use quoin_types::block::{BlockRun, BlockState};
+use quoin_types::block::{BlockRun, BlockState, own_blocks};
 use quoin_types::{BLOCKS_PER_EXTENT, EXTENT_BYTES, Moment};
 use std::ops::Range;
 
@@ -13,6 +13,9 @@ const MEMORY_SHARE: usize = 4;
 
 /// The answer for each extent that the runs reach, from the first on.
 fn answers(topic: Topic, runs: &[BlockRun]) -> Vec<bool> {
+    if topic == Topic::Own {
+        return own_blocks(runs).into_iter().map(|own| own == u16::MAX).collect();
+    }
     let (mut answers, mut blocks) = (Vec::new(), 0_usize);
     let per_extent = BLOCKS_PER_EXTENT as usize;
     for run in runs {
@@ -79,6 +82,12 @@ impl Volume {
             let end = extents.end.min(at + same.len() as u64);
             source.facts.set_all(topic, at..end, same[0]);
             at = end;
+        }
+        if topic == Topic::Own {
+            let some = extents.clone().zip(own_blocks(runs.unwrap_or_default()));
+            for (extent, own) in some.filter(|(_, own)| (1..u16::MAX).contains(own)) {
+                source.facts.add_own_blocks(extent, own);
+            }
         }
         source.facts.end_question(topic, extents.start, runs.is_err());
         source.background.wake(now);

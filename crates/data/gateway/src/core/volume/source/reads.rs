@@ -1,4 +1,4 @@
-//! Reads and block status of a volume with a source (rules F2, F5).
+//! Reads and block status of a volume with a source (rules F2, F5, F6).
 
 use super::facts::{REGION_EXTENTS, Topic};
 use super::{Content, LinkTable, Need, Source, SourceOrder, Task, Volume, extents_of, run_of};
@@ -66,6 +66,12 @@ impl Source {
         self.content(extent).map(|content| if is_on_replicas { Content::Own } else { content })
     }
 
+    /// F6: whether a block of the volume is its own, although its extent may inherit others.
+    fn is_own_block(&self, block: u64) -> bool {
+        let per_extent = u64::from(BLOCKS_PER_EXTENT);
+        self.facts.own_blocks(block / per_extent) >> (block % per_extent) & 1 == 1
+    }
+
     /// The state of an extent, unless it is the one that its segment reports.
     fn state(&self, extent: u64, about: About) -> Result<Option<BlockState>, Need> {
         if about != About::Allocation {
@@ -97,10 +103,16 @@ impl Volume {
             let all = extents_of(&rest);
             let bytes_max = if source.spec.is_backup { BACKUP_READ_BYTES_MAX } else { READ_BYTES_MAX };
             let end = all.end.min(all.start + bytes_max / EXTENT_BYTES).min(self.place_of(all.start).2);
-            let (run, content) = run_of(all.start..end, |extent| source.readable(extent));
+            let (run, mut content) = run_of(all.start..end, |extent| source.readable(extent));
             // Each extent waits by itself.
             let end = if content.is_ok() { run.end } else { run.start + 1 };
-            let bytes = rest.start..rest.end.min(end * EXTENT_BYTES);
+            let mut bytes = rest.start..rest.end.min(end * EXTENT_BYTES);
+            if content == Ok(Content::Data) {
+                let blocks = bytes.start / BLOCK_BYTES..bytes.end.div_ceil(BLOCK_BYTES);
+                let (blocks, is_own) = run_of(blocks, |block| source.is_own_block(block));
+                bytes.end = bytes.end.min(blocks.end * BLOCK_BYTES);
+                content = Ok(if is_own { Content::Own } else { Content::Data });
+            }
             rest.start = bytes.end;
             match content {
                 Ok(Content::Own) => self.read_own(request, bytes, now, links),
