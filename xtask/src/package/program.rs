@@ -35,13 +35,14 @@ impl Program {
             return Ok(Self { file: workspace::built("quoin"), architecture: Architecture::native()? });
         };
         workspace::run(portable_build(architecture)?.args([
-            "--release",
+            "--profile",
+            "dist",
             "--package",
             "quoin",
             "--bin",
             "quoin",
         ]))?;
-        let file = zig::build_dir().join(architecture.target()).join("release/quoin");
+        let file = zig::build_dir().join(architecture.target()).join("dist/quoin");
         glibc::check(&file, glibc::PROMISED)?;
         Ok(Self { file, architecture })
     }
