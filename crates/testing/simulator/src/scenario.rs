@@ -27,6 +27,8 @@ pub struct Scenario {
     pub(crate) has_restores: bool,
     /// Whether standbys follow them (`world/standbys.rs`).
     pub(crate) has_standbys: bool,
+    /// Whether gateways never learn that they may mark blocks as inherited, as in a cluster that is half upgraded.
+    pub(crate) is_half_upgraded: bool,
 }
 
 static NAMED: LazyLock<BTreeMap<String, ScenarioFile>> =
@@ -67,6 +69,9 @@ impl Scenario {
     }
 
     fn parse(name: &str) -> Result<Self, String> {
+        if let Some(upgraded) = name.strip_prefix("half-upgraded-") {
+            return Ok(Self { name: name.into(), is_half_upgraded: true, ..Self::parse(upgraded)? });
+        }
         let plain = if name == ENCRYPTED { Some("default") } else { name.strip_prefix("encrypted-") };
         if let Some(plain) = plain {
             return Ok(Self { name: name.into(), has_keys: true, ..Self::parse(plain)? });

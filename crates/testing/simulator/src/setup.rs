@@ -153,6 +153,8 @@ pub(crate) struct Setup {
     pub(crate) troubles_one: bool,
     /// Whether nothing fails but the link to one storage node, always the same.
     pub(crate) only_cuts_a_link: bool,
+    /// As [`Scenario::is_half_upgraded`].
+    pub(crate) is_half_upgraded: bool,
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) has_defects: bool,
     /// Whether copies take longer to fill than an attachment lasts.
@@ -317,6 +319,7 @@ impl Setup {
             only_migrates: scenario.has(Feature::OnlyMigrations),
             troubles_one: scenario.troubles_one(),
             only_cuts_a_link: scenario.has(Feature::OnlyOneLink),
+            is_half_upgraded: scenario.is_half_upgraded,
             has_defects: scenario.has(Feature::Defects),
             has_short_attachments: scenario.has(Feature::ShortAttachments),
             has_sources: false,

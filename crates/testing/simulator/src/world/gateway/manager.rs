@@ -43,11 +43,13 @@ impl World {
                 self.reservations_answered(index, request, answer.as_deref());
             }
             Request::GatewayHeartbeat(_) => {
+                let is_half_upgraded = self.setup.is_half_upgraded;
                 if let (Some(running), Some(Reply::GatewayHeartbeat(reply))) =
                     (self.running_gateway(index), reply(answer))
                 {
                     running.first().control.on_heartbeat_reply(&reply);
-                    running.shards.iter_mut().for_each(|shard| shard.core.set_disk_format(reply.disk_format));
+                    let format = if is_half_upgraded { 0 } else { reply.disk_format };
+                    running.shards.iter_mut().for_each(|shard| shard.core.set_disk_format(format));
                     for order in running.first().control.take_key_orders(&reply) {
                         self.fetch_keys(index, KeyWork::Order(order));
                     }
