@@ -39,6 +39,12 @@ impl Data {
         data
     }
 
+    /// Leaves the journals something to replay.
+    pub(crate) fn overwrite_some(&mut self, dev: &Dev, volume: &str) {
+        let pages = (0..self.0.len()).step_by(OVERWRITTEN_ONE_IN as usize);
+        self.write_pages(&mut dev.try_nbd(volume).expect("a volume"), pages);
+    }
+
     fn write_pages(&mut self, nbd: &mut Nbd, pages: impl Iterator<Item = usize>) {
         let answer = |nbd: &mut Nbd| drop(nbd.receive().expect("an answer").1.expect("a write"));
         let mut pending = 0;

@@ -72,7 +72,8 @@ fn life(size_mib: u64) -> Vec<Cost> {
     let lost = node_with_a_copy(&site.dev);
     empty_disks -= disk_bytes(&disks.join(format!("storage-{lost}")));
 
-    let data = site.step("writing", |dev| Data::write(dev, VOLUME, size_mib * MIB));
+    let mut data = site.step_with_backlog("writing", |dev| Data::write(dev, VOLUME, size_mib * MIB));
+    data.overwrite_some(&site.dev, VOLUME);
     site.dev.kill_everything();
     site.step("a start after a crash", start);
     site.dev.interrupt().ok();
@@ -80,7 +81,7 @@ fn life(size_mib: u64) -> Vec<Cost> {
     site.dev.control("kill", &format!("storage-{lost}")).ok();
     site.dev.until_unreachable(&lost);
     fs::remove_dir_all(disks.join(format!("storage-{lost}"))).expect("a node's directory");
-    site.step("rebuilding a copy", |dev| command(dev, &["node", "remove", &lost, "--yes"]));
+    site.step_with_backlog("rebuilding a copy", |dev| command(dev, &["node", "remove", &lost, "--yes"]));
     site.step("a verify", |dev| command(dev, &["volume", "verify", VOLUME]));
     site.step("a backup", |dev| command(dev, &["backup", "create", VOLUME, "whole"]));
     let delete = |dev: &Dev, volume| {
@@ -90,7 +91,9 @@ fn life(size_mib: u64) -> Vec<Cost> {
     };
     site.step("deleting the volume", |dev| delete(dev, VOLUME));
     let backup = format!("{VOLUME}@whole");
-    site.step("a restore", |dev| command(dev, &["backup", "restore", &backup, "--to", RESTORED, "--wait"]));
+    site.step_with_backlog("a restore", |dev| {
+        command(dev, &["backup", "restore", &backup, "--to", RESTORED, "--wait"])
+    });
     site.step("reading it all", |dev| data.check(dev, RESTORED));
     site.step("deleting the rest", |dev| {
         delete(dev, RESTORED);

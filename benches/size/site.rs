@@ -1,7 +1,7 @@
 //! A cluster whose steps are measured, each with a cold cache.
 
 use benches::page_cache;
-use benches::usage::Usage;
+use benches::usage::{Usage, bytes_stored};
 use quoin_e2e::clock::now;
 use quoin_e2e::{Cluster, Dev, files, processes, run, until};
 use serde_json::Value;
@@ -12,6 +12,11 @@ use std::time::Duration;
 
 /// How long one step may take.
 const STEP_MAX: Duration = Duration::from_secs(3600);
+
+/// A storage node makes a checkpoint 15 s after the last one, if anything is left.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+/// An idle cluster still stores a few blocks now and then.
+const IDLE_BYTES_MAX: f64 = 65_536.0;
 
 /// What a step has cost.
 pub(crate) struct Cost {
@@ -32,11 +37,25 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn step<T>(&mut self, name: &'static str, work: impl FnOnce(&mut Dev) -> T) -> T {
+        self.measure(name, work, |_| Duration::ZERO)
+    }
+
+    /// A step that leaves the storage nodes with data to write back, or with snapshots to fold. That counts, too.
+    pub(crate) fn step_with_backlog<T>(&mut self, name: &'static str, work: impl FnOnce(&mut Dev) -> T) -> T {
+        self.measure(name, work, time_for_backlog)
+    }
+
+    fn measure<T>(
+        &mut self,
+        name: &'static str,
+        work: impl FnOnce(&mut Dev) -> T,
+        rest: fn(&Path) -> Duration,
+    ) -> T {
         let dir = self.dev.dir();
         page_cache::evict(&files_below(&dir.join("data")));
         let (before, begun) = (processor_seconds(&dir), now());
         let result = work(&mut self.dev);
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = (begun.elapsed() + rest(&dir)).as_secs_f64();
         let after = processor_seconds(&dir);
         let cost = Cost {
             name,
@@ -49,6 +68,24 @@ impl Site {
         self.costs.push(cost);
         result
     }
+}
+
+/// Waits until the cluster has stopped writing, and returns for how long it wrote. Its pauses do not count, because it waits
+/// for timers in them, whatever the size.
+fn time_for_backlog(dir: &Path) -> Duration {
+    let pids = Usage::pids(dir);
+    let stored = || bytes_stored(&pids).expect("the kernel counts what processes write");
+    let (mut looked_at, mut bytes) = (now(), stored());
+    let (mut busy_at, mut busy) = (looked_at, Duration::ZERO);
+    until("the cluster to stop writing", STEP_MAX, || {
+        let (then, before) = (looked_at, bytes);
+        (looked_at, bytes) = (now(), stored());
+        if bytes - before > IDLE_BYTES_MAX {
+            busy += looked_at - then;
+            busy_at = looked_at;
+        }
+        if looked_at - busy_at > PAUSE_MAX { Ok(busy) } else { Err("it may write more".to_owned()) }
+    })
 }
 
 fn processor_seconds(dir: &Path) -> BTreeMap<u32, f64> {

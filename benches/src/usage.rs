@@ -97,9 +97,18 @@ pub fn come_to_rest(dir: &Path) {
 
 /// How much these processes have had fetched from disks, if the kernel keeps count.
 pub fn bytes_fetched(pids: &[u32]) -> Option<f64> {
-    let fetched = |pid: &u32| {
+    disk_count(pids, "read_bytes: ")
+}
+
+/// The same for what they have written.
+pub fn bytes_stored(pids: &[u32]) -> Option<f64> {
+    disk_count(pids, "write_bytes: ")
+}
+
+fn disk_count(pids: &[u32], label: &str) -> Option<f64> {
+    let count = |pid: &u32| {
         let counts = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
-        counts.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse::<f64>().ok()
+        counts.lines().find_map(|line| line.strip_prefix(label))?.parse::<f64>().ok()
     };
-    pids.iter().map(fetched).sum()
+    pids.iter().map(count).sum()
 }
