@@ -29,7 +29,7 @@ pub struct ExtentContent {
     pub version: Version,
     /// Bit set: the block reads as zeros and is not in `data`.
     pub zero_mask: u16,
-    /// The checksums of the other blocks; 0 for these.
+    /// The checksums of the other blocks. These have 0, or the mark of an inherited block (rule F6).
     pub checksums: [u32; 16],
     /// What is damaged or lost, and not in `data` either.
     pub loss: Loss,
