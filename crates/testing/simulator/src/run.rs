@@ -35,6 +35,9 @@ const REST_MIN: Nanos = 20 * SECOND;
 const ATTEMPTS_MAX: u32 = 5;
 /// How long each step of the last round may take.
 const LAST_ROUND_MAX: Nanos = 10 * SECOND;
+/// The bytes that a greedy client writes in a second while a slow copy catches up. That still outruns the slowest resync.
+/// At the rate of the fastest links, that resync would have to be simulated beside a hundred gigabytes of writes.
+const BULK_AFTER_OVERLOAD: u64 = 5_000_000;
 
 /// The result of a run.
 pub struct Run {
@@ -124,6 +127,7 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
         checker::overload_only_slows_down::run(world, rate, step)?;
         // The last round has only a few seconds for all data.
         world.lift_link_rates();
+        world.workload.bulk_bytes_per_second_max = BULK_AFTER_OVERLOAD;
     }
     cause_faults(world)?;
     checker::never_stalled::nodes_kept_answering(world)?;
@@ -497,7 +501,9 @@ fn last_round(world: &mut World) -> Result<(), String> {
     repeat_until_answered(world, "the last reads are not answered", World::read_everything, is_quiet)?;
     // No steward repairs a retained volume's copy while its node counts as one that keeps crashing.
     let patience = if world.setup.has_sources { HEALING_MAX } else { LAST_ROUND_MAX };
-    until(world, patience, "the storage nodes do not come to rest", at_rest).or_else(|problem| {
+    // A late repair can begin at any time, and its new copy has the position before it has the snapshots.
+    let is_settled = |world: &mut World| at_rest(world) && nothing_is_pending(world);
+    until(world, patience, "the storage nodes do not come to rest", is_settled).or_else(|problem| {
         // If a steward had to leave a failed copy behind, the next one comes only after `replace_after`.
         let is_left =
             |volume: &Volume| volume.retained.is_some() && volume.attachment.is_none() && volume.dirty;
@@ -505,7 +511,7 @@ fn last_round(world: &mut World) -> Result<(), String> {
             return Err(problem);
         }
         let pause = world.setup.replace_after.as_nanos() as Nanos;
-        until(world, pause + patience, "a retained volume is not repaired", at_rest)
+        until(world, pause + patience, "a retained volume is not repaired", is_settled)
     })?;
     check_volumes(world)?;
     checker::bounded_memory(world)?;

@@ -74,7 +74,8 @@ impl World {
                 // After a first burst, it asks for twice as much as a link carries. A local copy would give it any amount.
                 let asked = self.clients[index].asked_in_bulk;
                 if let Some(rate) = self.setup.link_bytes_per_second.filter(|_| asked >= depth) {
-                    return (bytes * SECOND / rate / 2).max(200 * MICROSECOND);
+                    let wanted = (2 * rate).min(self.workload.bulk_bytes_per_second_max);
+                    return (bytes * SECOND / wanted).max(200 * MICROSECOND);
                 }
                 self.clients[index].asked_in_bulk += 1;
             }

@@ -67,6 +67,8 @@ pub(crate) struct Workload {
     pub(super) io_errors: u64,
     /// Requests of the last round that have not been answered.
     pub(crate) last_open: u64,
+    /// The most that a client with [`Habit::Bulk`] asks for in a second.
+    pub(crate) bulk_bytes_per_second_max: u64,
     relay: Relay,
 }
 
@@ -81,6 +83,7 @@ impl Workload {
             refused_for_space: 0,
             io_errors: 0,
             last_open: 0,
+            bulk_bytes_per_second_max: u64::MAX,
             relay: Relay::default(),
         }
     }
