@@ -23,6 +23,7 @@ impl Duty for DiskFormat {
                 && (self.has_seen_it_empty || !live.is_leader_new())
                 && state.nodes().values().all(|node| versions::knows_newest_disks(&node.version))
                 && live.gateways().values().all(|gateway| versions::knows_newest_disks(&gateway.version))
+                // Marking backups came with the same release as the format.
                 && live.online_movers().all(|(_, mover)| mover.can_mark)
         };
         self.is_allowed = versions::has_newest_disks(live) || are_all_upgraded();

@@ -11,28 +11,29 @@ use std::ops::Range;
 /// The facts may take this fraction of the memory that a segment may use for writes (rule W2).
 const MEMORY_SHARE: usize = 4;
 
-/// The answer for each extent that the runs reach, from the first on.
-fn answers(topic: Topic, runs: &[BlockRun]) -> Vec<bool> {
+/// The answer for each extent that the runs reach, from the first on: the blocks for which it is yes, one bit each. Only
+/// [`Topic::Own`] can differ within an extent (F6).
+fn answers(topic: Topic, runs: &[BlockRun]) -> Vec<u16> {
     if topic == Topic::Own {
-        return own_blocks(runs).into_iter().map(|own| own == u16::MAX).collect();
+        return own_blocks(runs);
     }
     let (mut answers, mut blocks) = (Vec::new(), 0_usize);
     let per_extent = BLOCKS_PER_EXTENT as usize;
     for run in runs {
         let first = blocks / per_extent;
         blocks += run.blocks as usize;
-        answers.resize(blocks.div_ceil(per_extent), false);
+        answers.resize(blocks.div_ceil(per_extent), 0);
         let is_yes = match topic {
             Topic::Own | Topic::Stale => run.state != BlockState::Unchanged,
             Topic::Data => !matches!(run.state, BlockState::Hole | BlockState::Zero),
         };
         if is_yes {
-            answers[first..].fill(true);
+            answers[first..].fill(u16::MAX);
         }
     }
     // An extent changes as a whole, but it may have data in the part that was not reached.
     if let Some(last) = answers.last_mut().filter(|_| topic == Topic::Data && blocks % per_extent > 0) {
-        *last = true;
+        *last = u16::MAX;
     }
     answers
 }
@@ -78,16 +79,13 @@ impl Volume {
     ) {
         let Some(source) = &mut self.source else { return };
         let mut at = extents.start;
-        for same in answers(topic, runs.unwrap_or_default()).chunk_by(bool::eq) {
-            let end = extents.end.min(at + same.len() as u64);
-            source.facts.set_all(topic, at..end, same[0]);
-            at = end;
-        }
-        if topic == Topic::Own {
-            let some = extents.clone().zip(own_blocks(runs.unwrap_or_default()));
-            for (extent, own) in some.filter(|(_, own)| (1..u16::MAX).contains(own)) {
-                source.facts.add_own_blocks(extent, own);
+        for same in answers(topic, runs.unwrap_or_default()).chunk_by(u16::eq) {
+            let (end, blocks) = (extents.end.min(at + same.len() as u64), same[0]);
+            source.facts.set_all(topic, at..end, blocks == u16::MAX);
+            if (1..u16::MAX).contains(&blocks) {
+                (at..end).for_each(|extent| source.facts.add_own_blocks(extent, blocks));
             }
+            at = end;
         }
         source.facts.end_question(topic, extents.start, runs.is_err());
         source.background.wake(now);
@@ -131,7 +129,7 @@ mod tests {
 
     fn of(topic: Topic, runs: &[(u32, BlockState)]) -> Vec<bool> {
         let runs: Vec<_> = runs.iter().map(|&(blocks, state)| BlockRun { blocks, state }).collect();
-        answers(topic, &runs)
+        answers(topic, &runs).into_iter().map(|blocks| blocks == u16::MAX).collect()
     }
 
     #[test]
