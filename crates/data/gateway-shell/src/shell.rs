@@ -191,6 +191,7 @@ impl Shell {
             result
         };
         self.carry_out(outputs.drain(..));
+        self.unsent.send_long();
         self.outputs.set(outputs);
         result
     }

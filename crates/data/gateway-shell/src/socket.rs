@@ -7,7 +7,7 @@ use quoin_transport::{MovingStream, Socket, Stream};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -150,7 +150,7 @@ impl ClientSocket {
         assert!(!self.is_encrypted(), "encrypted data must be decrypted first");
         loop {
             self.plain.readable().await?;
-            match self.plain.try_read_into(room) {
+            match self.plain.try_read_vectored(&mut [IoSliceMut::new(room)]) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return result,
             }

@@ -8,7 +8,7 @@ use crate::node::NodeLink;
 use crate::shell::Shell;
 use quoin_transport::Outbox;
 use quoin_types::NodeId;
-use quoin_types::collections::HashSet;
+use quoin_types::collections::{HashMap, HashSet};
 use std::cell::RefCell;
 use std::rc::Rc;
 use tokio::sync::Notify;
@@ -20,6 +20,8 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 #[derive(Default)]
 pub(super) struct Unsent {
     nodes: RefCell<HashSet<NodeId>>,
+    /// The nodes whose queues do not wait for the end of the turn.
+    long: RefCell<HashMap<NodeId, Outbox>>,
     clients: RefCell<HashSet<ClientId>>,
     added: Notify,
 }
@@ -27,10 +29,15 @@ pub(super) struct Unsent {
 impl Unsent {
     pub(super) fn add_node(&self, id: NodeId, outbox: &Outbox) {
         if outbox.len() >= BATCH_BYTES_MAX {
-            outbox.flush();
+            self.long.borrow_mut().entry(id).or_insert_with(|| outbox.clone());
         } else if self.nodes.borrow_mut().insert(id) {
             self.added.notify_one();
         }
+    }
+
+    /// Sends the long queues after an event. Any earlier, a commit's write would leave without its `Sync`.
+    pub(super) fn send_long(&self) {
+        self.long.borrow_mut().drain().for_each(|(_, outbox)| outbox.flush());
     }
 
     pub(super) fn add_client(&self, id: ClientId) {

@@ -5,12 +5,15 @@ use crate::{LARGE_BYTES_MIN, Stream};
 use bytes::BytesMut;
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk, Landing};
 use quoin_wire::{DATA_BYTES_MAX, Decoder, Frame, FrameError, Head, Message};
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// How much to read at once when it is unknown how much will arrive.
 const READ_BYTES: usize = 64 * 1024;
+/// How much is read together with the end of large data. A commit's `Sync` must reach the node in one batch with its write,
+/// which would otherwise go to the page cache first. And if the head of further large data follows, all of that can land.
+const BEHIND_BYTES: usize = 2048;
 /// The longest first frame of a connection. A hello has less than 100 bytes, but later versions may add to it.
 const FIRST_BYTES_MAX: usize = 1024;
 const _: () = assert!(DATA_BYTES_MAX <= CHUNK_BYTES_MAX);
@@ -82,8 +85,11 @@ impl Inbox {
 
     fn try_fill(&mut self, stream: &Stream, read_bytes: usize) -> io::Result<usize> {
         if let Some(Arriving { data, .. }) = &mut self.arriving {
-            let read = stream.try_read_into(data.unfilled())?;
-            data.advance(read);
+            let (mut behind, missing) = ([0; BEHIND_BYTES], data.unfilled().len());
+            let rooms = &mut [IoSliceMut::new(data.unfilled()), IoSliceMut::new(&mut behind)];
+            let read = stream.try_read_vectored(rooms)?;
+            data.advance(read.min(missing));
+            self.buffer.extend_from_slice(&behind[..read.saturating_sub(missing)]);
             return Ok(read);
         }
         self.make_room(read_bytes);
@@ -181,7 +187,7 @@ impl Arriving {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{pairs, write_all};
+    use crate::testing::{encrypted_pair, pairs, write_all};
     use bytes::Bytes;
     use quoin_types::{Epoch, ReplicaId, Seq};
     use quoin_wire::{HEADER_BYTES, encode};
@@ -251,6 +257,19 @@ mod tests {
                     assert!(write.data.as_ptr().addr().is_multiple_of(4096));
                 }
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_sync_arrives_together_with_the_large_write_before_it() {
+        let sync = Message::Sync(vec![ReplicaId(1)]);
+        let mut commit = BytesMut::from(&frame(1, 128 << 10)[..]);
+        encode(&sync, &mut commit);
+        for (writer, reader) in pairs().await.into_iter().chain([encrypted_pair().await]) {
+            let mut inbox = landing_in(Arc::default());
+            let ((), write) = tokio::join!(write_all(&writer, &commit), inbox.receive(&reader));
+            assert!(matches!(write, Ok(Message::Write(_))));
+            assert_eq!(inbox.next_message().unwrap().as_ref(), Some(&sync));
         }
     }
 

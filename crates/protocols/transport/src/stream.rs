@@ -3,11 +3,11 @@
 use crate::sharing::{SharedMemory, Sharing, Side};
 use crate::tls::{Session, Tls};
 use crate::{Queue, Socket};
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use quoin_identity::{Link, Origin};
 use rustix::net::{Shutdown, shutdown, sockopt};
 use std::cell::{Cell, RefCell};
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -288,28 +288,20 @@ impl Stream {
         })
     }
 
-    /// Reads what has arrived into `room`, which must not be empty.
+    /// Reads what has arrived into one room after the other. They must not all be empty.
     ///
     /// # Errors
     /// Those of [`Stream::try_read`].
-    pub fn try_read_into(&self, room: &mut [u8]) -> io::Result<usize> {
+    pub fn try_read_vectored(&self, mut rooms: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+        let room = rooms.iter().map(|room| room.len()).sum();
         if let Some(tls) = &self.tls {
-            let mut rest = room;
-            return tls.borrow_mut().read(rest.len(), |raw| self.receive(raw), |plain| rest.put_slice(plain));
+            let put = |mut plain: &[u8]| {
+                let copied = plain.read_vectored(rooms).expect("reading memory cannot fail");
+                IoSliceMut::advance_slices(&mut rooms, copied);
+            };
+            return tls.borrow_mut().read(room, |raw| self.receive(raw), put);
         }
-        self.try_read_with(room.len(), || match &self.kind {
-            Kind::Tcp(stream) => stream.try_read(room),
-            Kind::Unix(stream) => stream.try_read(room),
-        })
-    }
-
-    /// Reads what has arrived into one room after the other. They must not all be empty. Only in plain text.
-    ///
-    /// # Errors
-    /// Those of [`Stream::try_read`].
-    pub fn try_read_vectored(&self, rooms: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
-        assert!(self.tls.is_none(), "encrypted data must be decrypted first");
-        self.try_read_with(rooms.iter().map(|room| room.len()).sum(), || match &self.kind {
+        self.try_read_with(room, || match &self.kind {
             Kind::Tcp(stream) => stream.try_read_vectored(rooms),
             Kind::Unix(stream) => stream.try_read_vectored(rooms),
         })
@@ -418,7 +410,7 @@ mod tests {
             assert!(!other.is_finished());
             rustix::io::write(&writer, &block).unwrap();
             reader.readable().await.unwrap();
-            assert_eq!(reader.try_read_into(&mut block).unwrap(), 4096);
+            assert_eq!(reader.try_read_vectored(&mut [IoSliceMut::new(&mut block)]).unwrap(), 4096);
         }
         assert!(other.is_finished());
     }
