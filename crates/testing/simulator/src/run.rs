@@ -501,9 +501,7 @@ fn last_round(world: &mut World) -> Result<(), String> {
     repeat_until_answered(world, "the last reads are not answered", World::read_everything, is_quiet)?;
     // No steward repairs a retained volume's copy while its node counts as one that keeps crashing.
     let patience = if world.setup.has_sources { HEALING_MAX } else { LAST_ROUND_MAX };
-    // A late repair can begin at any time, and its new copy has the position before it has the snapshots.
-    let is_settled = |world: &mut World| at_rest(world) && nothing_is_pending(world);
-    until(world, patience, "the storage nodes do not come to rest", is_settled).or_else(|problem| {
+    until(world, patience, "the storage nodes do not come to rest", at_rest).or_else(|problem| {
         // If a steward had to leave a failed copy behind, the next one comes only after `replace_after`.
         let is_left =
             |volume: &Volume| volume.retained.is_some() && volume.attachment.is_none() && volume.dirty;
@@ -511,7 +509,7 @@ fn last_round(world: &mut World) -> Result<(), String> {
             return Err(problem);
         }
         let pause = world.setup.replace_after.as_nanos() as Nanos;
-        until(world, pause + patience, "a retained volume is not repaired", is_settled)
+        until(world, pause + patience, "a retained volume is not repaired", at_rest)
     })?;
     check_volumes(world)?;
     checker::bounded_memory(world)?;
@@ -549,6 +547,10 @@ fn check_volumes(world: &mut World) -> Result<(), String> {
         let checkpointed_at = world.observer.harm.last_at + World::TWO_CHECKPOINTS;
         step(world, checkpointed_at.saturating_sub(world.now))?;
     }
+    // A late repair can begin at any time, and its new copy has the position before it has the snapshots.
+    until(world, HEALING_MAX, "a late repair does not end", |world| {
+        nothing_is_pending(world) && at_rest(world)
+    })?;
     checker::check_volumes(world)
 }
 
