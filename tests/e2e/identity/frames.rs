@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 /// The kinds that ask for nothing: a hello, a sync, a grant, returned memory, and a heartbeat, which is filtered.
 const HARMLESS: [u8; 5] = [1, 14, 28, 31, 38];
 /// The kinds that only storage nodes send.
-const REPLIES: [u8; 16] = [2, 4, 6, 10, 11, 13, 15, 18, 21, 23, 24, 27, 30, 34, 36, 40];
+const REPLIES: [u8; 17] = [2, 4, 6, 10, 11, 13, 15, 18, 21, 23, 24, 27, 30, 34, 36, 40, 43];
 
 /// A copy on a storage node, and what it takes to ask for it.
 #[derive(Clone, Copy)]
