@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quoin_storage_node::node::{Node, Output};
 use quoin_store::{PlaceJob, SyncJob};
 use quoin_types::{Epoch, Moment, ReplicaId, Seq, SessionId};
-use quoin_wire::{Message, Read, ReadResult, Write};
+use quoin_wire::{Marks, Message, Others, Read, ReadResult, Write};
 
 const NOW: Moment = Moment::ZERO;
 const LARGE: ReplicaId = ReplicaId(1);
@@ -121,7 +121,7 @@ fn write(replica: ReplicaId, seq: u64, offset: u64, bytes: u64) -> Message {
         checksums,
         data,
         prefers_journal: false,
-        marks: quoin_wire::Marks::NONE,
+        marks: Marks::NONE,
     })
 }
 
@@ -160,6 +160,19 @@ fn reads_wait_only_for_the_data_that_they_read() {
     world.place();
     let answers = world.told.iter().filter(|message| matches!(message, Message::ReadReply(_))).count();
     assert_eq!((answers, world.answer()), (2, Some(3)));
+}
+
+/// F6: such a write changes its whole extent.
+#[test]
+fn reads_wait_for_a_write_that_marks_their_blocks() {
+    let mut world = World::new();
+    world.say([write(LARGE, 1, 4 * EXTENT, 2 * 4096)]);
+    let Message::Write(small) = write(LARGE, 3, 4 * EXTENT, 4096) else { unreachable!() };
+    let marking = Write { marks: Marks { lost: 0, others: Others::Inherited }, ..small };
+    world.say([write(LARGE, 2, 0, EXTENT), Message::Write(marking)]);
+    assert_eq!(world.read(LARGE, 3, 4 * EXTENT + 4096), None);
+    world.place();
+    assert_eq!(world.answer(), Some(0));
 }
 
 /// Its slots are free again, and the messages of other sessions go on.
