@@ -1,6 +1,7 @@
 //! Why a request, a connection or a check has failed.
 
 use quoin_load::Wrong;
+use quoin_nbd::client::Malformed;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -36,6 +37,12 @@ pub enum Error {
         /// The reason.
         error: io::Error,
     },
+}
+
+impl From<Malformed> for Error {
+    fn from(malformed: Malformed) -> Self {
+        Self::broken(&malformed)
+    }
 }
 
 impl Error {

@@ -1,6 +1,6 @@
 //! Where an NBD export is, and how long to wait for it.
 
-use crate::{Connection, Disk, Error, Target};
+use crate::{Bulk, Connection, Disk, Error, Target};
 use percent_encoding::percent_decode_str;
 use quoin_nbd::client::ClientHandshake;
 use quoin_nbd::{ConnectionName, STRING_BYTES_MAX};
@@ -61,6 +61,14 @@ impl Export {
     /// The server does not answer, or refuses.
     pub fn open(&self) -> Result<Connection, Error> {
         Connection::open(self, ClientHandshake::new(&self.name))
+    }
+
+    /// Opens a connection for large transfers.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses.
+    pub fn open_bulk(&self) -> Result<Bulk, Error> {
+        Bulk::open(self, ClientHandshake::new(&self.name).with_allocation())
     }
 
     /// Does some work on a new connection, and begins again if that breaks or is refused. The work must only read.

@@ -1,12 +1,13 @@
 //! Opens an export with `NBD_OPT_GO` (proto.md, "Fixed newstyle negotiation").
 //!
-//! It does not ask for structured replies, because the kernel's client only supports simple ones.
+//! It asks for structured replies only on request, because the kernel's client only supports simple ones.
 
 use crate::connection::ConnectionName;
 use crate::export::AttachmentInfo;
 use crate::limits::{PAYLOAD_BYTES_MAX, STRING_BYTES_MAX};
 use crate::spec::{handshake_flag, info, magic, option, option_reply, transmission_flag};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::collections::VecDeque;
 
 const GREETING_BYTES: usize = 18;
 const REPLY_HEADER_BYTES: usize = 20;
@@ -16,6 +17,7 @@ const REPLY_BYTES_MAX: usize = 2 * STRING_BYTES_MAX + 16;
 const ATTACHMENT_BYTES: usize = 40;
 /// The most information replies to one request. There are five kinds.
 const INFOS_MAX: usize = 64;
+const ALLOCATION: &[u8] = b"base:allocation";
 
 /// An export that a server has opened, as the server described it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,6 +105,14 @@ enum State {
     Opened,
 }
 
+/// An option that is sent before the export is opened. The server may refuse it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Wish {
+    Name(ConnectionName),
+    StructuredReplies,
+    Allocation,
+}
+
 /// What the server has sent about the export so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Told {
@@ -118,10 +128,9 @@ struct Told {
 #[derive(Debug)]
 pub struct ClientHandshake {
     export: String,
-    /// The name of this connection to send to the server.
-    name: Option<ConnectionName>,
-    /// Whether the server has not answered that yet.
-    is_name_unanswered: bool,
+    /// Those that the server has not answered yet. After the greeting, the first one has been sent.
+    wishes: VecDeque<Wish>,
+    tells_allocation: bool,
     state: State,
 }
 
@@ -133,13 +142,31 @@ impl ClientHandshake {
     /// If the name is longer than the protocol allows. The caller must check what a user entered.
     pub fn new(export: &str) -> Self {
         assert!(export.len() <= STRING_BYTES_MAX, "the caller checks names");
-        Self { export: export.to_owned(), name: None, is_name_unanswered: false, state: State::Greeting }
+        Self {
+            export: export.to_owned(),
+            wishes: VecDeque::new(),
+            tells_allocation: false,
+            state: State::Greeting,
+        }
     }
 
     /// Sends the connection's name first. Servers that do not know the option refuse it, which does no harm.
     #[must_use]
-    pub fn named(self, name: ConnectionName) -> Self {
-        Self { name: Some(name), ..self }
+    pub fn named(mut self, name: ConnectionName) -> Self {
+        self.wishes.push_back(Wish::Name(name));
+        self
+    }
+
+    /// Asks for structured replies, and for the context that says which ranges read as zeroes.
+    #[must_use]
+    pub fn with_allocation(mut self) -> Self {
+        self.wishes.extend([Wish::StructuredReplies, Wish::Allocation]);
+        self
+    }
+
+    /// Whether the server has selected that context, so that [`Command::BlockStatus`](super::Command) may be sent.
+    pub const fn tells_allocation(&self) -> bool {
+        self.tells_allocation
     }
 
     /// Returns the next step, and removes the processed bytes from the input.
@@ -176,16 +203,7 @@ impl ClientHandshake {
         let flags = handshake_flag::FIXED_NEWSTYLE | (offered & handshake_flag::NO_ZEROES);
         let mut out = BytesMut::with_capacity(64 + self.export.len());
         out.put_u32(u32::from(flags));
-        match self.name {
-            Some(connection) => {
-                out.put_u64(magic::IHAVEOPT);
-                out.put_u32(option::CONNECTION);
-                out.put_u32(ConnectionName::BYTES as u32);
-                connection.put(&mut out);
-                self.is_name_unanswered = true;
-            }
-            None => self.put_go(&mut out),
-        }
+        self.put_option(&mut out);
         self.state = State::Replies(Told {
             size_and_flags: None,
             block_bytes_min: 1,
@@ -196,18 +214,59 @@ impl ClientHandshake {
         Ok(ClientStep::Send(out.freeze()))
     }
 
-    /// Appends the option that opens the export.
-    fn put_go(&self, out: &mut BytesMut) {
-        let name = self.export.as_bytes();
+    /// The option whose turn it is.
+    fn option(&self) -> u32 {
+        match self.wishes.front() {
+            Some(Wish::Name(_)) => option::CONNECTION,
+            Some(Wish::StructuredReplies) => option::STRUCTURED_REPLY,
+            Some(Wish::Allocation) => option::SET_META_CONTEXT,
+            None => option::GO,
+        }
+    }
+
+    fn put_option(&self, out: &mut BytesMut) {
+        let put_string = |data: &mut BytesMut, text: &[u8]| {
+            data.put_u32(text.len() as u32);
+            data.put_slice(text);
+        };
+        let mut data = BytesMut::new();
+        match self.wishes.front() {
+            Some(Wish::Name(connection)) => connection.put(&mut data),
+            Some(Wish::StructuredReplies) => {}
+            Some(Wish::Allocation) => {
+                put_string(&mut data, self.export.as_bytes());
+                data.put_u32(1);
+                put_string(&mut data, ALLOCATION);
+            }
+            None => {
+                put_string(&mut data, self.export.as_bytes());
+                data.put_u16(2);
+                data.put_u16(info::BLOCK_SIZE);
+                // "The server MUST ignore any information requests it does not understand."
+                data.put_u16(info::ATTACHMENT);
+            }
+        }
         out.put_u64(magic::IHAVEOPT);
-        out.put_u32(option::GO);
-        out.put_u32(name.len() as u32 + 10);
-        out.put_u32(name.len() as u32);
-        out.put_slice(name);
-        out.put_u16(2);
-        out.put_u16(info::BLOCK_SIZE);
-        // "The server MUST ignore any information requests it does not understand."
-        out.put_u16(info::ATTACHMENT);
+        out.put_u32(self.option());
+        put_string(out, &data);
+    }
+
+    /// Takes a reply to the first wish. The next option may only be sent after the final one ("Option haggling").
+    fn wish_answered(&mut self, kind: u32, data: &[u8]) -> Option<ClientStep> {
+        let names_allocation = kind == option_reply::META_CONTEXT && data.get(4..) == Some(ALLOCATION);
+        if names_allocation && self.wishes.front() == Some(&Wish::Allocation) && !self.tells_allocation {
+            self.tells_allocation = true;
+            return None;
+        }
+        match self.wishes.pop_front() {
+            _ if kind == option_reply::ACK => {}
+            Some(Wish::StructuredReplies) => self.wishes.retain(|wish| *wish != Wish::Allocation),
+            Some(Wish::Allocation) => self.tells_allocation = false,
+            _ => {}
+        }
+        let mut out = BytesMut::new();
+        self.put_option(&mut out);
+        Some(ClientStep::Send(out.freeze()))
     }
 
     /// Takes one reply to an option; `None` if another one follows.
@@ -216,8 +275,7 @@ impl ClientHandshake {
             return Ok(Some(ClientStep::NeedMore { missing: REPLY_HEADER_BYTES - input.len() }));
         };
         let mut header = &header[..];
-        let sent = if self.is_name_unanswered { option::CONNECTION } else { option::GO };
-        let is_reply = header.get_u64() == magic::OPTION_REPLY && header.get_u32() == sent;
+        let is_reply = header.get_u64() == magic::OPTION_REPLY && header.get_u32() == self.option();
         let (kind, len_bytes) = (header.get_u32(), header.get_u32() as usize);
         if !is_reply || len_bytes > REPLY_BYTES_MAX {
             return Err(OpenError::Protocol("its reply does not match the option that was sent"));
@@ -228,12 +286,8 @@ impl ClientHandshake {
         }
         let mut data = input.split_to(all).freeze();
         data.advance(REPLY_HEADER_BYTES);
-        if std::mem::take(&mut self.is_name_unanswered) {
-            // Any answer will do: other servers refuse the option. The next option may only be sent now ("Option
-            // haggling": the client waits for the final reply before it sends another one).
-            let mut out = BytesMut::with_capacity(64 + self.export.len());
-            self.put_go(&mut out);
-            return Ok(Some(ClientStep::Send(out.freeze())));
+        if !self.wishes.is_empty() {
+            return Ok(self.wish_answered(kind, &data));
         }
         match kind {
             option_reply::INFO => self.information(data).map(|()| None),
@@ -376,6 +430,29 @@ mod tests {
         assert_eq!(opened(&[&export, &other, &ack]), None);
         let shorter = [REPLY, b"\0\0\0\x03\0\0\0\x29QU", &[0; 39]].concat();
         assert_eq!(opened(&[&export, &shorter, &ack]), None);
+    }
+
+    #[test]
+    fn allocation_is_told_only_if_the_server_grants_both_options() {
+        let reply = |option: u8, kind: &[u8], data: &[u8]| {
+            [&REPLY[..11], &[option], kind, &(data.len() as u32).to_be_bytes(), data].concat()
+        };
+        let (ack, unknown) = (b"\0\0\0\x01", b"\x80\0\0\x01");
+        let context = reply(10, b"\0\0\0\x04", b"\0\0\0\x09base:allocation");
+        for (replies, options, is_told) in [
+            (vec![reply(8, ack, b""), context.clone(), reply(10, ack, b"")], &[8, 10, 7][..], true),
+            (vec![reply(8, ack, b""), context, reply(10, unknown, b"")], &[8, 10, 7], false),
+            (vec![reply(8, ack, b""), reply(10, ack, b"")], &[8, 10, 7], false),
+            (vec![reply(8, unknown, b"")], &[8, 7], false),
+        ] {
+            let mut handshake = ClientHandshake::new("vol1").with_allocation();
+            let mut input = BytesMut::from(&[GREETING, &replies.concat()].concat()[..]);
+            let mut sent = Vec::new();
+            while let ClientStep::Send(bytes) = handshake.advance(&mut input).unwrap() {
+                sent.push(bytes[if sent.is_empty() { 15 } else { 11 }]);
+            }
+            assert_eq!((&sent[..], handshake.tells_allocation()), (options, is_told));
+        }
     }
 
     #[test]

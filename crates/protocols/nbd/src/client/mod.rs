@@ -1,4 +1,4 @@
-//! The client's side of the protocol, as far as drills and the relay for the kernel's client need it.
+//! The client's side of the protocol, as far as drills, imports and the relay for the kernel's client need it.
 //!
 //! [`ClientHandshake`] opens an export. [`Relay`] remembers the unanswered requests of one connection, so that they can
 //! be sent again if that breaks. [`Reads`] tries reads without a kernel. All are pure: bytes in, bytes out. Sockets,
@@ -9,9 +9,11 @@ mod handshake;
 mod reads;
 mod relay;
 mod simple;
+mod structured;
 
 pub use carried_out::CarriedOut;
 pub use handshake::{ClientHandshake, ClientStep, OpenError, OpenedExport};
 pub use reads::{ReadEnd, Reads};
 pub use relay::{Passed, REPLY_BEGINNING, Relay, RelayError, Replies};
 pub use simple::{Command, SimpleReply};
+pub use structured::{Content, Malformed, ReplyPart};

@@ -21,6 +21,8 @@ pub enum Command {
     Trim,
     /// `NBD_CMD_WRITE_ZEROES`.
     WriteZeroes,
+    /// `NBD_CMD_BLOCK_STATUS`.
+    BlockStatus,
 }
 
 impl Command {
@@ -35,6 +37,7 @@ impl Command {
             Self::Flush => command::FLUSH,
             Self::Trim => command::TRIM,
             Self::WriteZeroes => command::WRITE_ZEROES,
+            Self::BlockStatus => command::BLOCK_STATUS,
         });
         header.put_u64(cookie);
         header.put_u64(offset);
