@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".quoin.v1.JoinRequest",
         ".quoin.v1.TokenContent",
         ".quoin.v1.AuthorityFiles",
+        ".quoin.v1.HandAuthorityRequest",
     ]);
     config.type_attribute(".quoin.v1.Comparison", "#[derive(Eq)]");
     let mut descriptors = protox::compile(files, [root])?;

@@ -49,6 +49,16 @@ tests:
         exp_samples: [{labels: '{alertname="QuoinNoLeader"}', value: 1}]
   - interval: 1m
     input_series:
+      # The leader changes on the way.
+      - {series: 'quoin_manager_pool_full_in_seconds{pool="bad",pod="a"}', values: 600000+0x7 stale}
+      - {series: 'quoin_manager_pool_full_in_seconds{pool="bad",pod="b"}', values: _x9 600000+0x5}
+      - {series: 'quoin_manager_pool_full_in_seconds{pool="good",pod="b"}', values: 610000+0x14}
+    promql_expr_test:
+      - expr: count by (alertname, pool) (ALERTS{alertstate="firing",pool!=""})
+        eval_time: 14m
+        exp_samples: [{labels: '{alertname="QuoinPoolFullSoon",pool="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'quoin_manager_policy_backup_age_seconds{policy="skipping"}', values: 300+60x70}
       - {series: 'quoin_manager_policy_interval_seconds{policy="skipping"}', values: 300+0x70}
       - {series: 'quoin_manager_policy_backup_age_seconds{policy="frequent"}', values: 590+0x70}

@@ -48,7 +48,8 @@ const TABLE: &[(&[Role], &str, &str)] = &[
          SalvageVolume VerifyVolume ForgetGateway LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
-         ClearDiskErrors PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager Dismiss",
+         ClearDiskErrors PlanRevocation RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager Dismiss \
+         BeginImport FinishImport HandAuthority",
     ),
     (&[StorageNode], "Agent", "RegisterNode NodeHeartbeat WatchReplicas ReportReplicas"),
     (&[Gateway], "Agent", "Attach Detach SetReservations AnnounceLogin GatewayHeartbeat WatchGateway"),

@@ -11,6 +11,7 @@ pub mod extent;
 pub mod hex;
 pub mod id;
 pub mod identity;
+pub mod import_name;
 pub mod in_use;
 pub mod invariant;
 pub mod io_limits;

@@ -10,6 +10,15 @@ pub const fn meets_every_majority(voters: usize) -> usize {
     voters - majority(voters) + 1
 }
 
+/// Whether a write may have been acknowledged by copies that are all on `unseen` disks. The `found` copies cannot disprove
+/// that, because they may have been learners or former voters. `voters` may be outdated, too.
+/// `one_may_count`: a single unseen copy is enough for other reasons.
+pub const fn may_be_unseen(voters: usize, one_may_count: bool, found: usize, unseen: usize) -> bool {
+    // If copies are unaccounted for, the number of voters has changed. One of two may have been allowed to continue alone.
+    let may_be_alone = one_may_count || voters == 2 || found.saturating_add(unseen) < voters;
+    unseen >= if may_be_alone { 1 } else { majority(voters) }
+}
+
 /// The greatest value that a majority of `positions` has reached; `None` if there are none. Reorders its argument.
 pub fn majority_position<T: Ord + Copy>(positions: &mut [T]) -> Option<T> {
     positions.sort_unstable_by(|a, b| b.cmp(a));

@@ -16,6 +16,7 @@ pub mod alert_claims;
 mod duties;
 mod findings;
 pub mod forecast;
+mod growth;
 mod identity;
 mod leader;
 pub mod lists;

@@ -118,7 +118,7 @@ pub fn summaries(
         // Only the copies of a suspect volume are examined.
         let copies =
             if triage.may_endanger(volume) { view.state.outline(volume).members as usize } else { 0 };
-        items += copies + volume.snapshots.len();
+        items += copies + volume.snapshots.len() + volume.settings.labels.len();
         page.volumes.push(summary(view, &triage, volume));
     }
     Ok(page)
@@ -141,6 +141,10 @@ fn summary(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> v1::VolumeS
         condition: condition.into(),
         gateway: volume.serving().map(|attachment| attachment.gateway.0.clone()).unwrap_or_default(),
         retained: volume.retained.is_some(),
+        pool: volume.settings.placement.pool().to_owned(),
+        labels: volume.settings.labels.clone(),
+        backed_up_unix_ms: view.state.backups().backed_up_unix_ms(volume.id),
+        importing: volume.import.is_some(),
     }
 }
 
@@ -215,7 +219,7 @@ pub fn status(
     v1::ClusterStatus {
         cluster_id: cluster_id(view.state),
         cluster_name: view.state.name(),
-        pools: crate::view::pools::all(view.state, &nodes),
+        pools: view.pools(&nodes),
         // Clients take a manager without this for one that is too old.
         knows_pools: true,
         nodes,

@@ -222,6 +222,7 @@ fn of_all_else(view: &View<'_>, scope: Scope) -> Vec<Finding> {
         ("keys", keys::find(view)),
         ("slow disks", of_cluster(disks::slow(view))),
         ("filling disks", of_cluster(disks::filling(view))),
+        ("filling pools", notable(view.filling_pools())),
         ("copying filesystems", of_cluster(disks::copying(view))),
         ("shared filesystems", of_cluster(disks::sharing(view))),
         ("limits of copies", of_cluster(disks::at_limit(view))),

@@ -1,10 +1,11 @@
 //! What raft's task publishes for everyone else to read.
 
+use crate::growth::Growth;
 use crate::leader::Leader;
 use crate::metrics::Metrics;
 use crate::usage::Samples;
-use crate::view::{View, cluster_id};
-use quoin_api::v1::{ClusterSpace, GetUsageRequest, History, Usage, UsageSample};
+use crate::view::{View, cluster_id, pools};
+use quoin_api::v1::{ClusterSpace, GetUsageRequest, History, PoolSample, Usage, UsageSample};
 use quoin_cluster::State;
 use quoin_types::{DirectoryId, Moment};
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,6 +90,7 @@ pub struct Shared {
     progress: Mutex<Progress>,
     leader: Mutex<Leader>,
     samples: Mutex<Samples>,
+    growth: Mutex<Growth>,
     /// What this manager waits for while it belongs to no cluster.
     waits_for: Mutex<Option<String>>,
     /// Managers that are not members, as the leader knows them.
@@ -110,6 +112,7 @@ impl Shared {
             state: RwLock::default(),
             progress: Mutex::default(),
             samples: Mutex::default(),
+            growth: Mutex::default(),
             waits_for: Mutex::default(),
             newcomers: Mutex::default(),
             newer_history: Mutex::default(),
@@ -188,7 +191,8 @@ impl Shared {
     /// The cluster's load and space over time, as far as this manager knows them.
     pub fn usage(&self, request: GetUsageRequest, now: Moment) -> Usage {
         let cluster_id = cluster_id(&self.state());
-        Usage { cluster_id, ..self.samples().answer(request, now) }
+        let pools = if request.as_sampled { self.growth().samples(request.last_ms, now) } else { Vec::new() };
+        Usage { cluster_id, pools, ..self.samples().answer(request, now) }
     }
 
     /// Takes over another manager's samples. Returns whether they are of this cluster.
@@ -197,6 +201,7 @@ impl Shared {
         if is_ours {
             let mut samples = self.samples();
             usage.samples.iter().for_each(|sample| samples.add(*sample, now));
+            usage.pools.iter().for_each(|sample| self.growth().add(sample, now));
         }
         is_ours
     }
@@ -204,9 +209,21 @@ impl Shared {
     /// Takes a sample, if one is due. Only for the leader.
     pub(crate) fn sample_usage(&self, now: Moment) {
         let Some((load, length)) = self.leader(now).live.take_load() else { return };
-        let space = self.view(now, |view| ClusterSpace::of(&view.nodes()));
+        let (space, pools) = self.view(now, |view| {
+            let nodes = view.nodes();
+            (ClusterSpace::of(&nodes), pools::all(view.state, &nodes))
+        });
         let length_ms = length.as_millis() as u64;
         self.samples().add(UsageSample { age_ms: 0, length_ms, load: Some(load), space: Some(space) }, now);
+        for pool in pools {
+            self.growth().add(&PoolSample { age_ms: 0, pool: pool.name, used_bytes: pool.used_bytes }, now);
+        }
+        let per_day = self.growth().per_day();
+        self.leader(now).live.set_growth(per_day);
+    }
+
+    fn growth(&self) -> MutexGuard<'_, Growth> {
+        self.growth.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn samples(&self) -> MutexGuard<'_, Samples> {

@@ -21,6 +21,7 @@ mod recovery;
 mod replaced;
 mod repositories;
 pub(crate) mod restores;
+mod room;
 pub mod series;
 mod standby_groups;
 pub(crate) mod standbys;
@@ -114,6 +115,7 @@ impl View<'_> {
                 .zip(self.live.elapsed_ms(self.state))
                 .map_or(0, |(bin, now)| bin.left_ms(now)),
             expendable: self.state.is_expendable(volume),
+            backed_up_unix_ms: self.state.backups().backed_up_unix_ms(volume.id),
             ..stored_volume(volume, segments)
         };
         if !segments.is_empty() {
@@ -250,6 +252,8 @@ impl View<'_> {
             replica_limit: report.and_then(|report| report.replica_limit.clone()),
             labels: node.all_labels(),
             pool: node.pool.clone(),
+            device: node.device.clone(),
+            serial: node.serial.clone(),
             mode: node.mode.to_message(),
             maintenance_ms: self.maintenance(node).map_or(0, millis),
             drain: node.is_drained().then(|| drain::progress(self, node)),
@@ -374,6 +378,7 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         restores: volume.restores.to_message(),
         standby: volume.standby.to_message(),
         demotion: volume.demotion.to_message(),
+        import: volume.import,
         ancestors: volume.ancestors.clone(),
         dismissed_notices: volume.dismissed_notices.clone(),
         rekeying: volume.rekeying.to_message(),
@@ -429,6 +434,7 @@ fn role(role: ReplicaRole) -> v1::ReplicaRole {
 /// configuration. Replicas that are still to be dropped only concern the storage nodes.
 pub(crate) fn gateway_volume(volume: &Volume) -> v1::Volume {
     let mut message = stored_volume(volume, volume.served_segments());
+    message.name = volume.export_name();
     message.reached.clone_from(&volume.reached);
     message.comparison = volume.comparison.clone().filter(|comparison| comparison.running);
     // F7: the steward that takes a mark must not fill the volume from its former source. Nor is one in the bin filled.

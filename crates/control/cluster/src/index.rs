@@ -263,7 +263,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     #[rustfmt::skip]
     let Volume {
         name, size_bytes, settings, content, snapshots, salvaged, access, relocating,
-        source, rollback, restores, rekeying, retained, standby, demotion, dismissed_notices, ancestors,
+        source, rollback, restores, rekeying, retained, standby, demotion, dismissed_notices, ancestors, import,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
         unused_since: _, rolled_back: _, reached: _, comparison: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
@@ -274,7 +274,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
         || (restores, rekeying, ancestors) != (&after.restores, &after.rekeying, &after.ancestors)
         || (standby, demotion, dismissed_notices)
             != (&after.standby, &after.demotion, &after.dismissed_notices)
-        || *relocating != after.relocating
+        || (relocating, import) != (&after.relocating, &after.import)
         || (*access == Access::Open) != (after.access == Access::Open)
         || (before.stage(), before.fewest_voters()) != (after.stage(), after.fewest_voters());
     let pairs = (0..before.segments.len().max(after.segments.len()))

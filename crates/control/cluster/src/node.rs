@@ -67,6 +67,10 @@ pub struct Node {
     pub pool: String,
     /// The pool in its settings, likewise. The two differ if it had copies when it started with another one.
     pub configured_pool: String,
+    /// The device of its filesystem at its last start. It is stored, because people need it when the disk has failed.
+    pub device: String,
+    /// The serial numbers of the drives below that.
+    pub serial: String,
     /// Until then, its absence is expected and does not count.
     pub maintenance_until: ClusterTime,
     /// Who has announced that; empty if they have not said.

@@ -387,6 +387,15 @@ refusals! {
     Demoted(volume: String) = Precondition, "demoted",
         "volume `{volume}` was demoted in favour of another site, and admits no clients",
         "use it at that site; if no standby was promoted, run `quoin volume demote --undo`";
+    Importing(volume: String) = Precondition, "importing",
+        "volume `{volume}` is being imported, and cannot be used yet",
+        "stop whatever uses the source, and repeat `quoin volume import` with --final";
+    NotImporting(volume: String) = Precondition, "not_importing",
+        "volume `{volume}` exists and is not being imported, so an import would overwrite its data",
+        "import into a new name; `quoin volume show` says what this volume is";
+    ImportOvertaken(volume: String) = Precondition, "import_overtaken",
+        "another import into volume `{volume}` has begun since",
+        "let that one end, and run the last pass again";
     NoStandby(volume: String) = Precondition, "no_standby",
         "volume `{volume}` is not a standby",
         "`quoin standby list` shows the standbys";

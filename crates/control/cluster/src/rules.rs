@@ -12,6 +12,8 @@ use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, IoLimits};
 
 /// The number of copies if a request does not give one.
 pub const REPLICAS_DEFAULT: u32 = 3;
+/// The longest maintenance that can be announced.
+pub const MAINTENANCE_MAX: std::time::Duration = std::time::Duration::from_secs(7 * 86_400);
 /// The longest name of a node, gateway or snapshot, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 63;
 /// The most volumes in a group of snapshots. All of them pause until the slowest has answered.

@@ -136,6 +136,11 @@ impl Backups {
         self.records_from(volume).take_while(move |record| record.volume_id == volume)
     }
 
+    /// When the newest snapshot of a volume was taken that has been backed up, to any repository.
+    pub fn backed_up_unix_ms(&self, volume: VolumeId) -> u64 {
+        self.records_of(volume).map(|record| record.backed_up_unix_ms).max().unwrap_or(0)
+    }
+
     pub(crate) fn records_of_mut(&mut self, volume: VolumeId) -> impl Iterator<Item = &mut Record> {
         let own = (volume, RepositoryId::default())..=(volume, RepositoryId([u8::MAX; 16]));
         self.records.range_mut(own).map(|(_, record)| record)

@@ -25,7 +25,7 @@ pub struct VolumeSettings {
     pub limits: IoLimits,
     /// Its data key, if it is encrypted. Only the wrapping can change.
     pub wrapped_key: Option<WrappedKey>,
-    /// Whether it can be published to several gateways, which take turns. It never changes.
+    /// Whether it can be published to several gateways, which take turns. It never changes once it admits clients.
     pub shared: bool,
 }
 

@@ -143,17 +143,17 @@ impl AnnounceTask {
 }
 
 impl Volume {
-    /// Whether it is neither a standby nor demoted.
+    /// Whether it is not a standby, demoted, or being imported.
     pub fn is_primary(&self) -> bool {
-        self.standby.is_none() && self.demotion.is_none()
+        self.standby.is_none() && self.demotion.is_none() && self.import.is_none()
     }
 
-    /// B6: refuses a standby, and a demoted volume.
+    /// B6: refuses all other volumes.
     pub fn check_primary(&self) -> Result<(), Refusal> {
         match (&self.standby, &self.demotion) {
             (Some(_), _) => Err(Refusal::Standby(self.name.clone())),
             (None, Some(_)) => Err(Refusal::Demoted(self.name.clone())),
-            (None, None) => Ok(()),
+            (None, None) => self.check_not_importing(),
         }
     }
 

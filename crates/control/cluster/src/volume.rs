@@ -10,7 +10,7 @@ use crate::restores::Restore;
 use crate::segment::{Replica, ReplicaState, Segment};
 use crate::settings::VolumeSettings;
 use crate::standbys::{Demotion, Standby};
-use quoin_api::v1::{Ancestor, Comparison, Freeze, Reached};
+use quoin_api::v1::{Ancestor, Comparison, Freeze, Import, Reached};
 use quoin_types::{Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,6 +164,8 @@ pub struct Volume {
     pub standby: Option<Standby>,
     /// Set if it has given way to a standby, and is none itself.
     pub demotion: Option<Demotion>,
+    /// Set until its import is finished.
+    pub import: Option<Import>,
     /// The notices of promotions that an operator has dealt with, newest first.
     pub dismissed_notices: Vec<u64>,
     /// B10: the volumes that its data has come from, nearest first.
@@ -346,7 +348,7 @@ impl Volume {
         self.set_attachment(None);
         self.snapshots.clear();
         (self.source, self.rollback, self.rekeying, self.retained) = (None, None, None, None);
-        (self.standby, self.demotion) = (None, None);
+        (self.standby, self.demotion, self.import) = (None, None, None);
         (self.reservations, self.successor) = (None, None);
         self.growing_to_bytes = None;
         self.segments.iter_mut().for_each(|segment| segment.change = None);

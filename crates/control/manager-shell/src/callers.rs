@@ -74,6 +74,7 @@ impl Asker {
 fn audience(path: &str) -> Audience {
     match path {
         "/quoin.v1.Cluster/DescribeManager" => Audience::Admins,
+        "/quoin.v1.Cluster/HandAuthority" => Audience::KnownAdmins,
         "/quoin.v1.Cluster/GetUsage" => Audience::Viewers,
         "/quoin.v1.Cluster/ClaimAlerts" => Audience::Hosts,
         "/quoin.v1.Cluster/TryPorts" => Audience::Machines,

@@ -37,6 +37,7 @@ enum Event {
     Request(Box<Call>, oneshot::Sender<Answer>),
     Unreachable(u64),
     SnapshotSent(u64, bool),
+    Authorities(Vec<v1::Authority>),
     Stop,
     Wake,
 }
@@ -94,6 +95,12 @@ impl Handle {
     /// Whether a snapshot has arrived at a member.
     pub(crate) fn snapshot_sent(&self, member: u64, arrived: bool) {
         let _ = self.events.try_send(Event::SnapshotSent(member, arrived));
+    }
+
+    /// Says which CAs this manager has now.
+    pub(crate) async fn set_authorities(&self, all: Vec<v1::Authority>) {
+        // If the task has ended, so does the manager.
+        let _ = self.events.send(Event::Authorities(all)).await;
     }
 
     /// Asks the task to hand over leadership and end.
@@ -193,6 +200,7 @@ impl Driver {
             }
             Event::Unreachable(member) => self.member.unreachable(member),
             Event::SnapshotSent(member, arrived) => self.member.snapshot_sent(member, arrived),
+            Event::Authorities(all) => self.member.set_authorities(all, clock::now()),
             Event::Stop => self.member.stop(),
             Event::Wake => {}
         }

@@ -5,7 +5,9 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
-use quoin_api::v1::{ClusterSpace, DiskRecord, ListedPolicy, Node, Policy, PolicyStatus, StandbyStatus};
+use quoin_api::v1::{
+    ClusterSpace, DiskRecord, ListedPolicy, Node, Policy, PolicyStatus, Pool, StandbyStatus,
+};
 use quoin_cluster::{Volume, VolumeStage};
 use quoin_cluster_manager::shared::Shared;
 use quoin_cluster_manager::view::View;
@@ -132,6 +134,21 @@ fn encode_space(shared: &Shared, encoder: &mut DescriptorEncoder<'_>) -> fmt::Re
     for pool in nodes.iter().map(|node| node.pool()).collect::<BTreeSet<_>>() {
         for (state, bytes) in ClusterSpace::of(nodes.iter().filter(|node| node.pool() == pool)).parts() {
             gauge(bytes).encode(family.encode_family(&[("pool", pool), ("state", state)])?)?;
+        }
+    }
+    let pools = shared.view(clock::now(), |view| view.pools(&nodes));
+    type Figure = fn(&Pool) -> Option<u64>;
+    let figures: [(&str, &str, Figure); 2] = [
+        ("pool_room_bytes", "How much more a pool's volumes can hold", |pool| pool.room_bytes),
+        ("pool_full_in_seconds", "When a pool will be full, if it grows", |pool| {
+            Some(pool.full_in_ms? / 1000)
+        }),
+    ];
+    for (name, help, figure) in figures {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for pool in &pools {
+            let Some(value) = figure(pool) else { continue };
+            gauge(value).encode(family.encode_family(&[("pool", pool.name.as_str())])?)?;
         }
     }
     let help = "What the copies of all volumes would take if they were full";

@@ -6,6 +6,7 @@
 
 mod admin;
 mod audit;
+mod ca_files;
 mod callers;
 mod channels;
 mod config;
@@ -23,5 +24,6 @@ mod transport;
 mod usage;
 mod watch;
 
+pub use ca_files::is_ca_pending;
 pub use config::{Config, Peer};
 pub use run::{RunError, run};

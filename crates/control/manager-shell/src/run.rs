@@ -1,5 +1,6 @@
 //! The life of a cluster manager, from its configuration to its end.
 
+use crate::ca_files::CaFiles;
 use crate::channels::Channels;
 use crate::config::Config;
 use crate::directory::Directory;
@@ -101,7 +102,7 @@ pub fn run(
 
 async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
     check(&config)?;
-    let signer = Signer::load(&config.ca, config.id, Security::default())?;
+    let signer = Signer::load(CaFiles::load(&config.ca, &config.data_dir)?, config.id, Security::default())?;
     let listener = TcpListener::bind(config.listen)
         .await
         .map_err(|error| RunError::Listen { address: config.listen, error })?;
@@ -137,7 +138,7 @@ async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), 
     tokio::select! {
         () = shutdown.cancelled() => {}
         result = &mut driver_ended => return driver_result(result),
-        error = api.signer.follow(&shared) => return Err(error),
+        error = api.signer.follow(&shared, &raft) => return Err(error),
         result = &mut grpc => result?,
         result = &mut admin => {
             let error = match result {

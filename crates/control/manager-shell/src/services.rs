@@ -4,13 +4,15 @@
 
 use crate::callers::{self, Asker};
 use crate::route::{Api, to_status};
+use crate::run::RunError;
 use crate::watch::{WatchStream, watch};
 use crate::{ports, usage};
 use quoin_api::v1;
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster_manager::member::{Refused, Reply};
 use quoin_cluster_manager::watch::{GatewayWatch, NodeWatch, TrustWatch};
-use quoin_rpc::{Agent, Cluster, Identity, IdentityClient, agent_client, cluster_client};
+use quoin_identity::Error;
+use quoin_rpc::{Agent, Cluster, Identity, IdentityClient, Refusal, agent_client, cluster_client};
 use quoin_service::refusals;
 use quoin_types::{DiskId, GatewayId, NodeId};
 use std::sync::{Arc, PoisonError};
@@ -73,6 +75,13 @@ macro_rules! services {
                 ports::answer(self, request).await.map(Response::new)
             }
 
+            async fn hand_authority(
+                &self,
+                request: Request<v1::HandAuthorityRequest>,
+            ) -> Result<Response<v1::HandAuthorityReply>, Status> {
+                hand_authority(&self.0, Asker::of(&request), &request.get_ref().file).await.map(Response::new)
+            }
+
             async fn describe_manager(
                 &self,
                 _: Request<v1::DescribeManagerRequest>,
@@ -133,6 +142,25 @@ impl Identity for Services {
         let mut stream = TrustWatch::default();
         Ok(Response::new(watch(&self.0, move |state| stream.next(state))))
     }
+}
+
+async fn hand_authority(api: &Api, asker: &Asker, file: &[u8]) -> Result<v1::HandAuthorityReply, Status> {
+    let refused = |error: RunError| {
+        let hint = "make that file writable for the manager, or add a new CA to `ca` on every manager yourself, as with the chart";
+        let hint = if matches!(error, RunError::Authority(Error::File { .. })) {
+            hint
+        } else {
+            "see `quoin status`"
+        };
+        let (code, message) = ("ca_not_stored".to_owned(), error.to_string());
+        Refusal { code, message, hint: hint.to_owned() }.into_status(Code::FailedPrecondition)
+    };
+    if !file.is_empty() {
+        api.signer.add(file, &api.shared.state()).map_err(refused)?;
+        tracing::info!(caller = %asker, "stored the next CA");
+        api.member.set_authorities(api.signer.authorities()).await;
+    }
+    api.signer.describe(&api.shared.state()).map_err(|error| refused(error.into()))
 }
 
 fn refuse_watch(asker: &Asker) -> impl FnOnce(Refused) -> Status {

@@ -206,7 +206,7 @@ pub(super) async fn list(
     let (mut names, request) =
         (Vec::new(), v1::ListVolumesRequest { without_segments: true, ..Default::default() });
     let take = |volume: v1::Volume| {
-        if volume.state() == v1::VolumeState::Ready && serves(&volume) {
+        if volume.state() == v1::VolumeState::Ready && volume.import.is_none() && serves(&volume) {
             names.push((VolumeId(volume.id), volume.name));
         }
     };
@@ -249,7 +249,8 @@ pub(super) async fn name_of(shell: &Shell, volume: v1::VolumeRef) -> Result<Stri
 }
 
 async fn get_by_name(shell: &Shell, name: &str) -> Result<v1::Volume, OpenError> {
-    get(shell, v1::GetVolumeRequest { name: name.into(), volume: None }).await
+    let name = quoin_types::import_name::split(name).0.to_owned();
+    get(shell, v1::GetVolumeRequest { name, volume: None }).await
 }
 
 async fn get(shell: &Shell, request: v1::GetVolumeRequest) -> Result<v1::Volume, OpenError> {

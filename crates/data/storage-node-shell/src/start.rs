@@ -3,7 +3,8 @@
 use super::RunError;
 use super::budget::Budget;
 use super::cataloguer::Cataloguer;
-use super::filesystem;
+use super::hardware::Hardware;
+use super::{filesystem, readme};
 use crate::config::Config;
 use quoin_api::v1::{RegisterNodeReply, RegisterNodeRequest};
 use quoin_disk::OsDir;
@@ -81,6 +82,7 @@ pub(super) async fn start(
     engine.limit_replicas(budget.replicas_created_max());
     check_capacity(config, &engine, &opened);
     warn_of_failed_reads(config, &engine);
+    readme::write(&config.data_dir);
     tracing::info!(
         start = opened.start_count,
         power_was_lost = opened.power_was_lost,
@@ -193,7 +195,10 @@ fn registration(
     instance: InstanceId,
     budget: &Budget,
 ) -> RegisterNodeRequest {
+    let Hardware { device, serial } = Hardware::below(&config.data_dir);
     RegisterNodeRequest {
+        device,
+        serial,
         name: config.name.clone(),
         data_address: address.to_owned(),
         admin_address: admin_address(config.admin_listen, address),

@@ -74,6 +74,13 @@ impl fmt::Debug for v1::AuthorityFiles {
     }
 }
 
+/// Leaves out the key.
+impl fmt::Debug for v1::HandAuthorityRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HandAuthorityRequest").finish_non_exhaustive()
+    }
+}
+
 /// Leaves out the secret.
 impl fmt::Debug for v1::TokenContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

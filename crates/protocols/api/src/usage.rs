@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// How far back the managers remember the cluster's usage.
 pub const USAGE_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// How long before a pool is full the status warns of it.
+pub const FULL_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl From<&Measured> for Load {
     fn from(measured: &Measured) -> Self {

@@ -10,6 +10,7 @@ mod history;
 pub mod members;
 mod processors;
 mod sentences;
+pub mod space;
 pub mod standbys;
 pub mod states;
 #[cfg(test)]

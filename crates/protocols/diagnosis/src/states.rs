@@ -223,6 +223,25 @@ pub fn time(unix_ms: u64) -> Option<String> {
     (unix_ms > 0).then(|| time.to_string())
 }
 
+/// Whether a job's last attempt has failed, and it is going to be tried again.
+pub fn is_failing(job: &quoin_api::v1::BackupJob) -> bool {
+    job.stage() == quoin_api::v1::BackupJobStage::Pending && job.failures > 0
+}
+
+/// What stays if a volume is deleted, because its clones need it; nothing if it has none.
+pub fn stays_for_clones(volume: &Volume) -> Option<String> {
+    let others = volume.dependents.iter().filter(|dependent| dependent.volume != volume.name);
+    let clones = Vec::from_iter(std::collections::BTreeSet::from_iter(others.map(|one| one.volume.clone())));
+    let (noun, pronoun) = if clones.len() == 1 { ("clone", "it is") } else { ("clones", "they are") };
+    (!clones.is_empty()).then(|| {
+        format!(
+            "Its {noun} {} will keep working. The data inherited from {} stays on the disks until {pronoun} flattened or deleted.",
+            crate::words::list(&clones),
+            volume.name
+        )
+    })
+}
+
 /// The state of a mover.
 pub const fn mover_state(mover: &MoverStatus) -> (Mood, &'static str) {
     if mover.online { (Mood::Good, "online") } else { (Mood::Bad, "unreachable") }
@@ -258,10 +277,19 @@ pub const fn role(volume: &Volume) -> &'static str {
     }
 }
 
+/// The Kubernetes claim of a volume with these labels, as `NAMESPACE/NAME`.
+pub fn claim(labels: &std::collections::BTreeMap<String, String>) -> Option<String> {
+    let claim = labels.get("claim")?;
+    Some(labels.get("namespace").map_or_else(|| claim.clone(), |namespace| format!("{namespace}/{claim}")))
+}
+
 /// What a volume that is ready is busy with, if anything.
 pub fn activity(volume: &Volume) -> Option<String> {
     if volume.retained {
         return Some(if volume.bin.is_some() { "in the bin" } else { "retained" }.to_owned());
+    }
+    if volume.import.is_some() {
+        return Some("importing".to_owned());
     }
     if role(volume) != "primary" {
         return Some(role(volume).to_owned());

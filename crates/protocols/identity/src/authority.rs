@@ -19,6 +19,9 @@ use zeroize::Zeroizing;
 /// What a certificate's URI has before its principal.
 pub(crate) const URI_PREFIX: &str = "quoin:";
 
+/// The line before the second CA of a file. Without it, a further key may be that of a root, which must not be trusted.
+const NEXT: &str = "# The next CA, from `quoin identity rotate-ca`:";
+
 /// Follows from a CA's public key, so it stays the same if only the certificate is renewed.
 pub type AuthorityId = [u8; 16];
 
@@ -99,6 +102,19 @@ impl Authority {
     /// Reads a CA's file.
     pub fn load(path: &Path) -> Result<Self, Error> {
         Self::from_pem(read_file(path)?.as_bytes()).map_err(Error::in_file(path))
+    }
+
+    /// Reads a CA's file, with the next CA if a manager has stored one in it.
+    pub fn load_all(path: &Path) -> Result<Vec<Self>, Error> {
+        let text = read_file(path)?;
+        let all = text.splitn(2, NEXT).map(|part| Self::from_pem(part.as_bytes()));
+        all.collect::<Result<_, _>>().map_err(Error::in_file(path))
+    }
+
+    /// The text from which [`Authority::load_all`] reads one or two CAs.
+    pub fn file_of<'a>(all: impl Iterator<Item = &'a Self>) -> Zeroizing<String> {
+        let texts: Vec<Zeroizing<String>> = all.map(Self::to_pem).collect();
+        Zeroizing::new(Vec::from_iter(texts.iter().map(|text| text.as_str())).join(&format!("{NEXT}\n")))
     }
 
     /// Somebody else's CA may have constraints that our certificates do not meet.

@@ -28,6 +28,15 @@ groups:
           summary: >-
             Only {{ $value | humanizePercentage }} of the disk of {{ $labels.storage_node }} is free. Add storage, trim
             volumes, or see what else uses its filesystem.
+      # Only the leader has this figure, and a new one needs a moment to work it out.
+      - alert: QuoinPoolFullSoon
+        expr: min by (pool) (min_over_time(quoin_manager_pool_full_in_seconds[3m])) < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The disks in pool {{ $labels.pool }} will be full in {{ $value | humanizeDuration }}, if they go on filling
+            at this rate. Add storage, or see what `quoin df` shows.
       - alert: QuoinStorageNodeAway
         expr: (quoin_manager_nodes - quoin_manager_nodes_online > 0) and quoin_manager_raft_is_leader == 1
         for: 5m

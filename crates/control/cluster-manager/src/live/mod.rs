@@ -100,6 +100,8 @@ pub(crate) struct Live {
     space: BTreeMap<NodeId, DiskSpace>,
     /// What the expendable volumes in the bin take of each node.
     bin_bytes: BTreeMap<NodeId, u64>,
+    /// By how many bytes each pool grows in a day, as far as that is known.
+    growth: BTreeMap<String, i64>,
     gateways: BTreeMap<GatewayId, GatewayReport>,
     /// When an attachment of each volume to each gateway was last proposed.
     attaching: BTreeMap<(VolumeId, GatewayId), ClusterTime>,

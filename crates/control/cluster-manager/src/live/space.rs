@@ -111,6 +111,15 @@ impl Live {
         self.bin_bytes.get(&node).copied().unwrap_or(0)
     }
 
+    pub(crate) fn set_growth(&mut self, bytes_per_day: BTreeMap<String, i64>) {
+        self.growth = bytes_per_day;
+    }
+
+    /// By how many bytes a pool grows in a day.
+    pub(crate) fn growth_of(&self, pool: &str) -> Option<i64> {
+        self.growth.get(pool).copied()
+    }
+
     /// Tells how many of some bytes fit on a node, if it has reported. Ask once for each node: what it takes is then
     /// missing for the others on its filesystem.
     pub(crate) fn fitting(&self, state: &State) -> impl FnMut(NodeId, u64) -> Option<u64> {

@@ -217,6 +217,14 @@ impl Member {
         self.consensus.snapshot_sent(member, arrived);
     }
 
+    /// This manager has been given a CA, or has dropped one.
+    pub fn set_authorities(&mut self, authorities: Vec<v1::Authority>, now: Moment) {
+        if self.config.authorities != authorities {
+            self.config.authorities.clone_from(&authorities);
+            self.peers.set_authorities(authorities, &self.shared.state(), now);
+        }
+    }
+
     /// A tick has passed.
     pub fn tick(&mut self, now: Moment) {
         self.consensus.tick(now);

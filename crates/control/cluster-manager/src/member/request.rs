@@ -35,6 +35,8 @@ macro_rules! requests {
 
                 retain_volume RetainVolume(v1::RetainVolumeRequest) -> v1::DeleteVolumeReply = deletion::retain, Controllers, Changes;
                 clone_volume CloneVolume(v1::CloneVolumeRequest) -> v1::Volume = clones::create, Borrowers, Grows;
+                begin_import BeginImport(v1::BeginImportRequest) -> v1::Volume = imports::begin, Admins, Grows;
+                finish_import FinishImport(v1::FinishImportRequest) -> v1::Volume = imports::finish, Admins, Changes;
                 flatten_volume FlattenVolume(v1::FlattenVolumeRequest) -> v1::Volume = clones::flatten, Controllers, Changes;
                 verify_volume VerifyVolume(v1::VerifyVolumeRequest) -> v1::Volume = verify::verify, Admins, Changes;
                 forget_source ForgetSource(v1::ForgetSourceRequest) -> v1::Volume = clones::forget_source, Admins, Changes;

@@ -132,6 +132,12 @@ impl Peers {
         Self { authorities, ..self }
     }
 
+    /// Takes other CAs. Its next greetings announce them.
+    pub(crate) fn set_authorities(&mut self, authorities: Vec<v1::Authority>, state: &State, now: Moment) {
+        self.authorities = authorities;
+        self.recheck_all(state, now);
+    }
+
     /// Those of this member's CAs that all other members have announced, too, and that were not retired.
     pub(crate) fn shared_authorities(&self, this: u64, state: &State) -> Vec<&v1::Authority> {
         let is_shared = |id: &Vec<u8>| {

@@ -87,6 +87,9 @@ impl View<'_> {
                     Some(time) => {
                         format!("has made no progress on mover {} for {}", attempt.mover, human(*time)).into()
                     }
+                    None if job.failures > 0 => {
+                        format!("is being tried again on mover {}", attempt.mover).into()
+                    }
                     None => format!("runs on mover {}", attempt.mover).into(),
                 }
             }

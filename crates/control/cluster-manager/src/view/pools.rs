@@ -22,6 +22,7 @@ pub(crate) fn all(state: &State, reported: &[v1::Node]) -> Vec<v1::Pool> {
                 .map_or(0, |bytes| (*bytes).try_into().unwrap_or(u64::MAX)),
             used_bytes: space.used_bytes,
             free_bytes: space.free_bytes,
+            ..v1::Pool::default()
         }
     };
     state.pools().into_iter().map(pool).collect()

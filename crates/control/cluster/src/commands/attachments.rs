@@ -36,7 +36,7 @@ impl Attach {
             return Err(Refusal::VolumeNotReady(name.to_owned()));
         }
         check_epoch(volume, *expected_epoch)?;
-        super::check_admitted(volume, gateway)?;
+        super::check_attachable(volume, gateway)?;
         check_knows_sources(volume, gateway, *knows_sources)?;
         Ok(begin_epoch(state, volume.id, gateway, *instance, Purpose::Clients))
     }

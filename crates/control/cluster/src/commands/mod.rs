@@ -23,6 +23,7 @@ mod groups;
 mod growth;
 mod health;
 mod hosts;
+mod imports;
 mod iscsi;
 mod limits;
 mod managers;
@@ -75,6 +76,7 @@ pub use groups::*;
 pub use growth::*;
 pub use health::*;
 pub use hosts::*;
+pub use imports::*;
 pub use iscsi::*;
 pub use limits::*;
 pub use managers::*;
@@ -193,7 +195,7 @@ commands! {
     Note = Note;
     Adopt = Adopt, V9;
 
-    RegisterNode = RegisterNode;
+    RegisterNode(command) = RegisterNode, if command.device.is_empty() { Format::BASE } else { V9 };
     ReportReplicas = ReportReplicas;
     ChangeHealth = ChangeHealth;
     RecordHosts = RecordHosts;
@@ -212,6 +214,7 @@ commands! {
     DeleteVolume(command) = DeleteVolume, needs_for_bin(command.bin_ms);
     RetainVolume(command) = RetainVolume, needs_for_bin(command.bin_ms);
     CloneVolume = CloneVolume;
+    CreateForImport = CreateForImport, V9;
     BeginCloneSnapshot = BeginCloneSnapshot;
     BeginRollback = BeginRollback;
     SetQuota = SetQuota;
@@ -307,6 +310,8 @@ commands! {
     RetainUnused(command) = RetainUnused, needs_for_bin(command.bin_ms);
     Undelete = UndeleteAs, V9;
     Discard = Discard, V9;
+    BeginPass = BeginPass, V9;
+    FinishImport = FinishImportAfter, V9;
     MarkTrimmed = MarkTrimmed;
     AbandonClone = AbandonCloneOf;
     Flatten = Flatten;

@@ -66,11 +66,15 @@ pub struct RegisterNode {
     pub machine: String,
     /// The pool in its settings; empty for the default one.
     pub pool: String,
+    /// The device of its filesystem, if it has one. Empty before format 9.
+    pub device: String,
+    /// The serial numbers of the drives below that. Empty without a device.
+    pub serial: String,
 }
 
 codec!(RegisterNode <=> v1::RegisterNodeCommand {
     cluster_id, name, disk, start_count, instance, data_address, admin_address, zone, capacity_bytes, version, machine,
-    pool
+    pool, device, serial
 });
 
 impl RegisterNode {
@@ -138,6 +142,8 @@ fn check_registration(state: &State, new: &RegisterNode) -> Result<(), Refusal> 
     rules::check_member_name(&new.name, "a node")?;
     rules::check_text(&new.data_address, "data address")?;
     rules::check_text(&new.admin_address, "admin address")?;
+    rules::check_text(&new.device, "device")?;
+    rules::check_text(&new.serial, "serial number")?;
     rules::check_text(&new.zone, "zone")?;
     rules::check_text(&new.version, "version")?;
     rules::check_text(&new.machine, "machine")
@@ -212,6 +218,8 @@ fn node_of(id: NodeId, new: &RegisterNode, known: Option<&Node>, now: ClusterTim
         labels: known.map(|known| known.labels.clone()).unwrap_or_default(),
         pool: known.map(|known| known.pool.clone()).unwrap_or_default(),
         configured_pool: new.pool.clone(),
+        device: new.device.clone(),
+        serial: new.serial.clone(),
         maintenance_until: known.map_or(ClusterTime::ZERO, |known| known.maintenance_until),
         maintenance_owner: known.map(|known| known.maintenance_owner.clone()).unwrap_or_default(),
         disk_record: known

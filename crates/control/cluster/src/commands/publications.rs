@@ -35,6 +35,11 @@ pub fn check_admitted(volume: &Volume, gateway: &GatewayId) -> Result<(), Refusa
     Err(Refusal::NotPublished(volume.name.clone(), gateway.clone()))
 }
 
+/// Like [`check_admitted`], but any gateway may attach a volume for its import. It learns only the name for that.
+pub fn check_attachable(volume: &Volume, gateway: &GatewayId) -> Result<(), Refusal> {
+    if volume.import.is_some() { volume.check_settled() } else { check_admitted(volume, gateway) }
+}
+
 /// Lets one gateway open the volume (rule P1).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PublishVolume {

@@ -31,6 +31,7 @@ impl BeginSnapshot {
         if !(found.is_in_bin() && state.supports(Feature::ClaimsInBin)) {
             found.check_not_retained()?;
         }
+        found.check_not_importing()?;
         if found.stage() != VolumeStage::Ready {
             return Err(Refusal::VolumeNotReady(volume.to_owned()));
         }

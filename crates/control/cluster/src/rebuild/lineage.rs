@@ -41,6 +41,7 @@ pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
         Some(Err(_)) => volume.demotion = Some(Default::default()),
         None => {}
     }
+    volume.import = described.import;
     volume.ancestors.clone_from(&described.ancestors);
     volume.dismissed_notices.clone_from(&described.dismissed_notices);
 }

@@ -63,12 +63,8 @@ pub(super) fn configure(volume: &Volume, copies: &[Found<'_>], members: &[Found<
     }
 }
 
-/// Whether a write may have been acknowledged by replicas that are all on the `unseen` disks. The members that were
-/// found cannot disprove that, because they may have been learners or former voters.
+/// Whether the members may lack a write that was acknowledged. A mixed one needs another copy in any case.
 pub(super) fn is_doubtful(volume: &Volume, voters: usize, members: &[Found<'_>], unseen: usize) -> bool {
-    // If copies are unaccounted for, the description is outdated, and so is its number of voters.
-    // One of two may also have been allowed to continue alone after the other disk last heard from the managers.
-    let may_be_alone =
-        volume.fewest_replicas() == 1 || voters == 2 || members.len().saturating_add(unseen) < voters;
-    unseen >= if may_be_alone || members[0].replica.mixed { 1 } else { quorum::majority(voters) }
+    let one_may_count = volume.fewest_replicas() == 1 || members[0].replica.mixed;
+    quorum::may_be_unseen(voters, one_may_count, members.len(), unseen)
 }

@@ -12,7 +12,7 @@ use quoin_nbd::{ExportError, ExportErrorKind};
 use quoin_os::clock;
 use quoin_service::loopback::LoopbackUsers;
 use quoin_tls::Session;
-use quoin_types::{SnapshotName, VolumeId};
+use quoin_types::{SnapshotName, VolumeId, import_name};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -145,7 +145,7 @@ impl Gate<'_> {
         let (shell, (name, _)) = (&self.gateway.shell, exported_volume(export));
         let snapshot = SnapshotName::parse(name);
         let volume = match snapshot {
-            None => name.to_owned(),
+            None => import_name::split(name).0.to_owned(),
             Some(SnapshotName::Words(volume, _)) => volume.to_owned(),
             Some(SnapshotName::Ids(volume, _)) => name_of(shell, volume).await?,
         };

@@ -10,7 +10,7 @@ use crate::access::{Grant, Rules};
 use crate::control::{AttachFor, Control, OpenError, OpenErrorKind};
 use crate::core::Core;
 use quoin_api::v1;
-use quoin_types::{Backoff, Epoch, Moment, VolumeId, mark};
+use quoin_types::{Backoff, Epoch, Moment, VolumeId, import_name, mark};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -194,6 +194,11 @@ impl Locator {
             (cx.control.cluster().zip(cx.control.naming())).ok_or("no cluster manager has answered yet")?;
         let volume =
             self.volume(cx.control).ok_or_else(|| Denial::ForeignName(naming.target_prefix.clone()))?;
+        // The managers would refuse it, but they are not asked about a volume that is attached.
+        if cx.control.attached(volume).is_some_and(|attached| import_name::split(&attached.name).1.is_some())
+        {
+            return Err("the volume is being imported".into());
+        }
         match event {
             Event::Start => {
                 self.elsewhere = None;

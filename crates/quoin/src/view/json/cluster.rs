@@ -66,7 +66,7 @@ impl From<v1::ClusterSpace> for Space {
 }
 
 #[derive(Serialize)]
-struct Pool {
+pub(crate) struct Pool {
     name: String,
     nodes: u32,
     machines: u32,
@@ -74,13 +74,27 @@ struct Pool {
     provisioned_bytes: u64,
     used_bytes: u64,
     free_bytes: u64,
+    replicas: u32,
+    room_bytes: Option<u64>,
+    growth_bytes_per_day: Option<i64>,
+    full_in_ms: Option<u64>,
 }
 
 impl From<v1::Pool> for Pool {
     fn from(pool: v1::Pool) -> Self {
-        let v1::Pool { name, nodes, machines, capacity_bytes, provisioned_bytes, used_bytes, free_bytes } =
-            pool;
-        Self { name, nodes, machines, capacity_bytes, provisioned_bytes, used_bytes, free_bytes }
+        Self {
+            name: pool.name,
+            nodes: pool.nodes,
+            machines: pool.machines,
+            capacity_bytes: pool.capacity_bytes,
+            provisioned_bytes: pool.provisioned_bytes,
+            used_bytes: pool.used_bytes,
+            free_bytes: pool.free_bytes,
+            replicas: pool.copies,
+            room_bytes: pool.room_bytes,
+            growth_bytes_per_day: pool.growth_bytes_per_day,
+            full_in_ms: pool.full_in_ms,
+        }
     }
 }
 

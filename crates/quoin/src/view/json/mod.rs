@@ -7,6 +7,6 @@ pub(crate) mod performance;
 mod tests;
 mod volume;
 
-pub(crate) use cluster::{Gateway, Manager, Space, Status};
+pub(crate) use cluster::{Gateway, Manager, Pool, Space, Status};
 pub(crate) use node::{Node, NodeDetail, placements};
 pub(crate) use volume::{Encryption, Snapshot, Volume};

@@ -27,6 +27,8 @@ pub(crate) struct Volume {
     encryption: Option<Encryption>,
     labels: BTreeMap<String, String>,
     created: Option<String>,
+    last_backup: Option<String>,
+    claim: Option<String>,
     salvaged: Option<String>,
     csi_handle: Option<String>,
     guarded: bool,
@@ -41,6 +43,7 @@ pub(crate) struct Volume {
     segments: Vec<Segment>,
     snapshots: Vec<Snapshot>,
     source: Option<Source>,
+    importing: bool,
     rolling_back: bool,
     role: &'static str,
     retained: bool,
@@ -280,6 +283,8 @@ impl From<&v1::Volume> for Volume {
             }),
             labels: volume.labels.clone(),
             created: words::time(volume.created_unix_ms),
+            last_backup: words::time(volume.backed_up_unix_ms),
+            claim: words::claim(&volume.labels),
             salvaged: volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms)),
             csi_handle: (!volume.cluster_id.is_empty())
                 .then(|| VolumeHandle::from(volume.reference()).to_string()),
@@ -296,6 +301,7 @@ impl From<&v1::Volume> for Volume {
             snapshots: volume.snapshots.iter().map(|s| Snapshot::within(volume, s)).collect(),
             source: Source::of(volume),
             role: words::role(volume),
+            importing: volume.import.is_some(),
             rolling_back: volume.rollback.is_some() || volume.source.is_some_and(|source| source.mark != 0),
             retained: volume.retained,
             bin: volume

@@ -19,6 +19,7 @@ const SCENARIOS: &[(&str, fn())] = &[
     ("RollBack", rollback::a_rollback_ends_the_run_keeps_a_mark_and_can_be_undone),
     ("RestoreVolume", restores::a_restore_in_place_is_a_rollback_with_the_same_guards),
     ("ConvertToStandby", standbys::an_existing_volume_grows_and_keeps_what_it_had_in_a_snapshot),
+    ("BeginImport", imports::only_the_latest_pass_opens_a_volume_and_no_import_follows_the_final_one),
     ("ForgetSource", a_source_is_only_forgotten_by_its_id),
     ("SalvageVolume", losses::a_salvage_takes_the_best_copy_marks_the_volume_and_gets_it_new_copies),
     ("PromoteStandbys", standbys::a_planned_move_needs_the_final_backup),
@@ -46,7 +47,7 @@ const HARMLESS_REQUESTS: &str = "CreateVolume UndeleteVolume ResizeVolume Modify
     AnnounceMaintenance AdmitRole FetchAuthorities DrainMachine AddManager ReplaceManager RemoveManager TransferLeader \
     SetQuota SetOvercommit RenameCluster DeletePolicy CreateBackup PlanRestore RecordDrill CreateStandby DemoteVolume \
     WithdrawDemotion UndoDemotion DismissNotices CreateToken DeleteToken RevokeIdentity RequireIdentities RotateAuthority \
-    RunPolicy Dismiss \
+    RunPolicy Dismiss FinishImport \
     ReportReplicas Attach Detach SetReservations AnnounceLogin Join";
 const HARMLESS_DUTIES: &str = "health read_back ended turns damage disk_errors groups reached comparisons gateway_events stranded \
     awaited_notices nearby hosts disk_format links troubles setbacks abandoned abandoned_clones unclaimed_pins fault_events";

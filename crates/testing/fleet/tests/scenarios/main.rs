@@ -29,6 +29,7 @@ mod gateway_events;
 mod gateways;
 mod groups;
 mod identities;
+mod imports;
 mod inquiries;
 mod iscsi;
 mod key_files;

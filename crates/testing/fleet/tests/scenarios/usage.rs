@@ -43,3 +43,27 @@ fn volumes_that_exceed_the_disks_leave_free_space_and_room_for_claims() {
     assert!(space.used_bytes > 0 && space.free_bytes > 240 << 30, "{space:?}");
     assert!(fleet.call(v1::GetCapacityRequest::default()).unwrap().bytes > 80 << 30);
 }
+
+#[test]
+fn the_status_warns_a_week_before_a_pool_is_full_whoever_leads() {
+    let mut fleet = start(Layout { nodes: 3, volumes: 0, attached: 0, capacity_bytes: 100 << 30, ..USUAL });
+    fleet
+        .call(v1::CreateVolumeRequest { name: "db".to_owned(), size_bytes: 16 << 30, ..Default::default() })
+        .unwrap();
+    let is_warned =
+        |status: &v1::ClusterStatus| status.problems.iter().any(|text| text.contains("will be full in"));
+    for hour in 0..8 {
+        let status = fleet.status(true);
+        assert!(hour > 5 || (status.pools[0].full_in_ms.is_none() && !is_warned(&status)), "{status:?}");
+        fleet.set_copy_bytes("db", hour << 30);
+        fleet.run(60 * MINUTE);
+    }
+    change_leader(&mut fleet);
+    fleet.run(MINUTE);
+    let status = fleet.status(true);
+    let pool = &status.pools[0];
+    // Each of the three disks fills by 1 GiB an hour.
+    assert!((70..=72).contains(&(pool.growth_bytes_per_day.unwrap() >> 30)), "{pool:?}");
+    assert!((80..=95).contains(&(pool.full_in_ms.unwrap() / 3_600_000)), "{pool:?}");
+    assert!(is_warned(&status) && status.healthy, "{status:?}");
+}

@@ -7,11 +7,11 @@ use crate::findings::turns::Verdict;
 use crate::live::{Claim, GatewayClaimant, InUse};
 use crate::{versions, view};
 use quoin_api::v1;
-use quoin_cluster::commands::{Attach, Detach, MarkLossy, NameSuccessor, check_admitted, check_unshared};
+use quoin_cluster::commands::{Attach, Detach, MarkLossy, NameSuccessor, check_attachable, check_unshared};
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Outcome, Previous, Refusal, State, Volume};
 use quoin_types::identity::Role;
-use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId, WrappedKey};
+use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId, WrappedKey, import_name};
 use std::time::Duration;
 
 /// How much of a request's time is reserved for attaching, once it is known that it may be done.
@@ -76,7 +76,6 @@ fn claim(name: &str, instance: &[u8], gone: &[Vec<u8>], cx: &mut Context<'_>) ->
 fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
     let gateway = GatewayId(request.gateway.clone());
     let volume = wanted(request, cx.state)?;
-    volume.check_primary()?;
     if request.redirects {
         check_unshared(volume, "it is not served over iSCSI")?;
     }
@@ -93,7 +92,7 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
         quoin_types::mark!("source.client_queues_for_rollback");
         return Ok(queued(volume, "it is being rolled back".to_owned()));
     }
-    check_admitted(volume, &gateway)?;
+    check_attachable(volume, &gateway)?;
     let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
     match cx.live.in_use(volume, Some(&gateway)).filter(|_| !volume.settings.shared) {
         Some(InUse::NotKnownYet { .. }) if !takes_over && cx.has_time_for(TIME_TO_ATTACH) => {
@@ -151,11 +150,16 @@ fn has_keys(request: &v1::AttachRequest, volume: &Volume) -> bool {
     volume.wrapped_keys().all(|key| request.data_keys.iter().any(|id| id == key.id().as_bytes()))
 }
 
-/// The volume that a gateway asks for, by its id or by its name.
+/// The volume that a gateway asks for, by its id or by its name, unless it admits no such client.
 fn wanted<'a>(request: &v1::AttachRequest, state: &'a State) -> Result<&'a Volume, Refusal> {
-    match VolumeId(request.volume_id) {
-        VolumeId(0) => state.volume_called(&request.volume),
-        id => state.living(id),
+    let (name, pass) = import_name::split(&request.volume);
+    let volume = match VolumeId(request.volume_id) {
+        VolumeId(0) => state.volume_called(name)?,
+        id => state.living(id)?,
+    };
+    match pass {
+        Some(pass) => volume.check_pass(pass).map(|_| volume),
+        None => volume.check_primary().map(|()| volume),
     }
 }
 
@@ -186,6 +190,7 @@ fn attached(
 
 pub(crate) fn detach(request: &v1::DetachRequest, cx: &Context<'_>) -> Next<v1::DetachReply> {
     let v1::DetachRequest { volume, gateway, epoch, clean } = request.clone();
+    let volume = import_name::split(&volume).0.to_owned();
     let command =
         Detach { volume, gateway: GatewayId(gateway), epoch: Epoch(epoch), clean, unless_awaited: false };
     cx.propose(command, |_, _| Ok(v1::DetachReply {}))

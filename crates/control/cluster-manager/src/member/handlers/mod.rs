@@ -13,6 +13,7 @@ pub(super) mod gateway_admin;
 pub(super) mod gateways;
 pub(super) mod groups;
 pub(super) mod identities;
+pub(super) mod imports;
 pub(super) mod inquiries;
 pub(super) mod iscsi;
 pub(super) mod join_attempts;

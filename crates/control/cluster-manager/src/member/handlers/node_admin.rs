@@ -15,9 +15,6 @@ use quoin_types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The longest maintenance that can be announced.
-const MAINTENANCE_MAX: Duration = Duration::from_secs(7 * 86_400);
-
 pub(crate) fn list(_: &v1::ListNodesRequest, cx: &Context<'_>) -> Next<v1::ListNodesReply> {
     cx.read(|view| Ok(v1::ListNodesReply { nodes: view.nodes() }))
 }
@@ -131,7 +128,7 @@ fn plan_maintenance(
     let leaving = Leaving::called(&request.name, cx)?;
     let processes = leaving.processes();
     let length = Duration::from_millis(request.for_ms);
-    if length > MAINTENANCE_MAX {
+    if length > rules::MAINTENANCE_MAX {
         let message = "maintenance can be announced for 7 days at most".to_owned();
         return Err(Refusal::Invalid(message, "drain the node instead").into());
     }

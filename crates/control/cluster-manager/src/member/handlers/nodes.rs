@@ -9,7 +9,7 @@ use quoin_api::{pools, v1};
 use quoin_cluster::commands::{RegisterNode, ReportReplicas, check_next_start, check_unformatted_disk};
 use quoin_cluster::planner::sizes::CopySize;
 use quoin_cluster::rules::check_member_name;
-use quoin_cluster::{Node, Outcome, Refusal, RefusalKind};
+use quoin_cluster::{Format, Node, Outcome, Refusal, RefusalKind};
 use quoin_types::identity::Role;
 use quoin_types::limits::COPY_SIZES_MAX;
 use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, ReplicaId, SegmentId, StartMark, VolumeId};
@@ -69,7 +69,10 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
         return Ok(Step::Answer(reply(this, NodeId(0))));
     }
     given.ok_or_else(|| Refused::invalid("a formatted disk names its cluster"))?;
-    let node = register_command(request, this)?;
+    let mut node = register_command(request, this)?;
+    if cx.state.format() >= Format::V9 && !request.device.is_empty() {
+        (node.device, node.serial) = (request.device.clone(), request.serial.clone());
+    }
     if request.asks {
         check_next_start(cx.state, &node, start_mark(&request.last_mark)?)?;
         return Ok(running_original(request, cx)?.unwrap_or(Step::Answer(reply(this, NodeId(0)))));
@@ -211,6 +214,7 @@ fn register_command(
         capacity_bytes: request.capacity_bytes,
         version: request.version.clone(),
         machine: request.machine.clone(),
+        ..RegisterNode::default()
     })
 }
 

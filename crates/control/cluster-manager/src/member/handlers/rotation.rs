@@ -22,9 +22,14 @@ fn plan(request: &v1::RotateAuthorityRequest, cx: &Context<'_>) -> Next<v1::Rota
         if request.to == id {
             return Ok(Step::Answer(reply(Vec::new(), cx)));
         }
+        let is_meant = |one: &&v1::Authority| one.id != id && (request.to.is_empty() || request.to == one.id);
         let v1::Authority { id, certificate } =
-            shared.into_iter().rfind(|one| one.id != id).ok_or_else(not_everywhere)?.clone();
+            shared.into_iter().rfind(is_meant).ok_or_else(not_everywhere)?.clone();
         return Ok(Step::propose(AddAuthority { id: id.into(), certificate: certificate.into() }));
+    }
+    if !request.to.is_empty() && request.to != id {
+        let hint = "run the command again to finish that, and once more if you do not know who has begun it";
+        return Err(Refused::precondition("other_ca", "somebody has begun a change to another CA", hint));
     }
     // A manager without the new CA would be shut out, and could not sign if it led.
     if shared.iter().all(|one| one.id != id) {

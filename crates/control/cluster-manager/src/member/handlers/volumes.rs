@@ -81,7 +81,7 @@ pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &mut Context<'_>) ->
 }
 
 /// Two servers and a witness have their own default for a request that leaves the number of copies open.
-fn with_copies(request: &v1::CreateVolumeRequest, state: &State) -> v1::CreateVolumeRequest {
+pub(super) fn with_copies(request: &v1::CreateVolumeRequest, state: &State) -> v1::CreateVolumeRequest {
     let mut request = request.clone();
     if request.replicas == 0 && state.is_pair_with_witness() {
         request.replicas = 2;

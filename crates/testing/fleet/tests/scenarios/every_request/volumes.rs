@@ -35,6 +35,8 @@ fn create_and_change(t: &mut Trial) {
             32 << 30
         );
     }
+    t.ok(v1::BeginImportRequest { volume: Some(small("imported")) });
+    t.ok(request!(FinishImportRequest, volume: t.volume("imported"), pass: 1_u64));
     t.ok(request!(RewrapVolumeRequest, volume: t.volume("new"), key: "new"));
     t.ok(request!(ModifyVolumeRequest, volume: t.volume("new"), durability: v1::Durability::WriteThrough));
     t.ok(request!(LimitVolumeRequest, volume: t.volume("new"), change: request!(IoLimitsChange, iops: 500)));
