@@ -57,12 +57,15 @@ pub struct LockedFile {
 /// `flock(2)`. Like an OFD lock, it belongs to the open file description, not to the process, so closing another
 /// descriptor does not drop it.
 pub fn lock_file(path: &Path) -> io::Result<LockedFile> {
-    let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-    Ok(LockedFile { file })
+    LockedFile::new(File::options().read(true).write(true).create(true).truncate(false).open(path)?)
 }
 
 impl LockedFile {
+    pub(crate) fn new(file: File) -> io::Result<Self> {
+        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        Ok(Self { file })
+    }
+
     /// The whole content of the file.
     pub fn read(&mut self) -> io::Result<Vec<u8>> {
         let mut content = Vec::new();

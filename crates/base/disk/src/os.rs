@@ -2,7 +2,7 @@
 
 use crate::direct::{Direct, has_whole_pages};
 use crate::filesystem::{self, Filesystem};
-use crate::lock::{Lock, lock_file};
+use crate::lock::{Lock, LockedFile, lock_file};
 use crate::os_map::Maps;
 use crate::write_out::{start_write_out, write_out};
 use crate::{DIRECT_BYTES, Dir, File, OpenMode, Queueing};
@@ -34,6 +34,7 @@ pub struct OsDir {
     /// How many maps may keep their file open.
     map_files_max: usize,
     maps: OnceLock<Arc<Maps>>,
+    is_read_only: bool,
 }
 
 impl OsDir {
@@ -46,7 +47,19 @@ impl OsDir {
                 format!("{} is not a directory", path.display()),
             ));
         }
-        Ok(Self { path, landing: Arc::default(), map_files_max: usize::MAX, maps: OnceLock::new() })
+        Ok(Self {
+            path,
+            landing: Arc::default(),
+            map_files_max: usize::MAX,
+            maps: OnceLock::new(),
+            is_read_only: false,
+        })
+    }
+
+    /// Opens its files only for reading, so that nothing can change them, and the filesystem may be mounted read-only.
+    #[must_use]
+    pub fn read_only(self) -> Self {
+        Self { is_read_only: true, ..self }
     }
 
     /// Lets only so many maps keep their file open. The others open it for each use, which is slower.
@@ -82,7 +95,7 @@ impl OsDir {
 
     fn open_file(&self, name: &str, mode: OpenMode) -> io::Result<fs::File> {
         let mut options = fs::File::options();
-        options.read(true).write(true).mode(0o600);
+        options.read(true).write(!self.is_read_only).mode(0o600);
         match mode {
             OpenMode::Existing => {}
             OpenMode::CreateNew => {
@@ -140,7 +153,14 @@ impl Dir for OsDir {
     }
 
     fn lock(&self) -> io::Result<Lock> {
-        Ok(Lock::outlasting_queues(lock_file(&self.path.join(LOCK))?))
+        if !self.is_read_only {
+            return Ok(Lock::outlasting_queues(lock_file(&self.path.join(LOCK))?));
+        }
+        match self.open_file(LOCK, OpenMode::Existing) {
+            // Whoever uses the directory creates this file first.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Lock::new(())),
+            file => Ok(Lock::new(LockedFile::new(file?)?)),
+        }
     }
 
     fn mount_id(&self) -> Option<NonZeroU32> {

@@ -3,10 +3,10 @@
 pub use quoin_rpc::sealed::Unreadable;
 
 use crate::cataloguer;
-use quoin_api::v1::Inventory;
+use quoin_api::v1::{Catalog, Inventory};
 use quoin_disk::Dir;
 use quoin_rpc::{known_file, sealed};
-use quoin_store::{Damage, Problem};
+use quoin_store::{Damage, Problem, StoppedDisk};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -24,6 +24,14 @@ pub fn take(dir: &Arc<dyn Dir>, unix_ms: u64) -> Result<Inventory, quoin_store::
     let own =
         known_file::load(&**dir).histories.into_iter().find(|known| known.cluster_id == found.cluster_id);
     Ok(Inventory { name, catalog, history_rank: own.map_or(0, |history| history.rank), ..found })
+}
+
+/// Opens a disk for an [export](quoin_storage_node::export), with its catalog if that can be read.
+///
+/// # Errors
+/// The directory is in use, damaged, or not a disk.
+pub fn open_stopped(dir: &Arc<dyn Dir>) -> Result<(StoppedDisk, Option<Catalog>), quoin_store::Error> {
+    Ok((StoppedDisk::open(dir)?, cataloguer::load(&**dir)))
 }
 
 /// Removes the damage from a check's problems that lies beyond the end of its volume, where nobody can read or overwrite

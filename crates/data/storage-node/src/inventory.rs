@@ -26,7 +26,7 @@ pub fn take(dir: &Arc<dyn Dir>, unix_ms: u64) -> Result<Inventory, Error> {
     })
 }
 
-fn found(stored: &StoredReplica) -> Result<FoundReplica, Error> {
+pub(crate) fn found(stored: &StoredReplica) -> Result<FoundReplica, Error> {
     let meta = ReplicaMeta::decode(&stored.meta)
         .map_err(|error| Error::Corrupt { what: format!("copy {}", stored.id), detail: error.to_string() })?;
     let point = meta.mixed.unwrap_or_else(|| end_point(&meta.history, stored.position));

@@ -47,6 +47,7 @@ pub use offline::check;
 pub use offline::contents::{Contents, StoredReplica, contents};
 pub use offline::dump::dump;
 pub use offline::report::{Part, Problem, Progress, Report};
+pub use offline::stopped::{StoppedDisk, StoredExtent, StoredMap};
 pub use ops::placement::{PlaceDone, PlaceId, PlaceJob};
 pub use ops::read::{ExtentContent, ExtentOutcome, ExtentPlan, ReadAhead, ReadOutcome, ReadPlan, ReadWindow};
 pub use ops::scrub::{Damage, Harm, Scrub, ScrubJob, ScrubReport};

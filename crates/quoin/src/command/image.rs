@@ -1,12 +1,14 @@
 //! The file that an export writes. It gets its name only when it is complete and durable.
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
+use crate::units::size::Size;
 use quoin_disk::draft::{Draft, Options};
 use quoin_types::BLOCK_BYTES;
 use quoin_types::block::is_zeros;
 use rustix::fs::{Advice, fadvise};
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -88,6 +90,27 @@ impl Image {
         })?;
         Ok(data_bytes)
     }
+}
+
+fn total_bytes(lost: &[Range<u64>]) -> u64 {
+    lost.iter().map(|range| range.end - range.start).sum()
+}
+
+/// The ranges that an export has skipped, for its JSON.
+pub(super) fn damage(lost: &[Range<u64>]) -> Option<serde_json::Value> {
+    let shape =
+        |range: &Range<u64>| serde_json::json!({ "offset": range.start, "bytes": range.end - range.start });
+    let ranges = Vec::from_iter(lost.iter().map(shape));
+    (!lost.is_empty()).then(|| serde_json::json!({ "lost_bytes": total_bytes(lost), "lost": ranges }))
+}
+
+/// How such an export ends.
+pub(super) fn has_zeros(file: &str, lost: &[Range<u64>]) -> Failure {
+    Failure::new(
+        Kind::Damaged,
+        format!("{file} has zeros in place of {} that are lost", Size(total_bytes(lost))),
+    )
+    .hint("check its filesystem before you use it; a backup may have the lost ranges")
 }
 
 /// Nobody reads the image soon. In the page cache it would displace what others need, and new pages take longer to get than

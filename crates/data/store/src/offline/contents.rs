@@ -1,5 +1,6 @@
 //! Lists the replicas of a disk that no engine has open, without changing it.
 
+use crate::format::checkpoint::ReplicaState;
 use crate::offline::Offline;
 use crate::{Engine, Error, Identity, Report};
 use bytes::Bytes;
@@ -33,21 +34,30 @@ pub struct StoredReplica {
     pub snapshots: Vec<SnapshotId>,
 }
 
+impl StoredReplica {
+    pub(super) fn of(state: &ReplicaState) -> Self {
+        Self {
+            id: state.id,
+            segment_bytes: state.segment_bytes,
+            position: state.position,
+            meta: state.meta.clone(),
+            snapshots: state
+                .layers
+                .iter()
+                .filter(|layer| !layer.deleted)
+                .map(|layer| layer.snapshot)
+                .collect(),
+        }
+    }
+}
+
 /// Reads the checkpoint and the journal of a disk that no process uses.
 pub fn contents(dir: &Arc<dyn Dir>) -> Result<Contents, Error> {
     let unopened = Engine::look_at(dir.clone(), None)?;
     let (identity, start_count) = (unopened.identity().clone(), unopened.last_start().count);
     drop(unopened);
     let mut report = Report::default();
-    let mut replayed = Offline::open(dir, &mut report)?.replay(&mut report)?;
-    replayed.forget_dropped();
-    let states = replayed.replicas.into_values().map(|found| found.state);
-    let replicas = states.map(|state| StoredReplica {
-        id: state.id,
-        segment_bytes: state.segment_bytes,
-        position: state.position,
-        meta: state.meta,
-        snapshots: state.layers.iter().filter(|layer| !layer.deleted).map(|layer| layer.snapshot).collect(),
-    });
+    let replayed = Offline::open(dir, &mut report)?.replay(&mut report)?;
+    let replicas = replayed.replicas.values().map(|found| StoredReplica::of(&found.state));
     Ok(Contents { identity, start_count, replicas: replicas.collect() })
 }

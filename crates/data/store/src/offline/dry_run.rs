@@ -42,7 +42,7 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    fn of(layer: Layer, extent: ExtentIndex) -> Self {
+    pub(crate) fn of(layer: Layer, extent: ExtentIndex) -> Self {
         Self { layer, number: extent.0 / Self::entries(layer) }
     }
 
@@ -50,11 +50,11 @@ impl Piece {
         if layer == Layer::LIVE { map_file::CHUNK_ENTRIES } else { pool::CHUNK_ENTRIES }
     }
 
-    fn first(self) -> ExtentIndex {
+    pub(crate) fn first(self) -> ExtentIndex {
         ExtentIndex(self.number * Self::entries(self.layer))
     }
 
-    fn end(self) -> ExtentIndex {
+    pub(crate) fn end(self) -> ExtentIndex {
         ExtentIndex(self.first().0.saturating_add(Self::entries(self.layer)))
     }
 }
@@ -67,13 +67,21 @@ pub(crate) struct ReplayedDisk {
     /// How many slots the disk has.
     slots: u64,
     pub(crate) pool_digests: Digests,
+    /// Whether the maps may have changes that the journal has lost.
+    pub(crate) has_lost_records: bool,
 }
 
 impl ReplayedDisk {
     /// The replicas of a checkpoint, on a disk with this many slots.
     pub(crate) fn of(states: &[ReplicaState], salt: Salt, slots: u64) -> Self {
         let replicas = states.iter().map(|state| (state.id, Replayed::of(state, salt))).collect();
-        Self { replicas, unapplied: BTreeMap::new(), slots, pool_digests: Digests::default() }
+        Self {
+            replicas,
+            unapplied: BTreeMap::new(),
+            slots,
+            pool_digests: Digests::default(),
+            has_lost_records: false,
+        }
     }
 
     /// Applies a record; `None` if it does not fit the replicas.

@@ -5,9 +5,11 @@ pub(crate) mod dry_run;
 pub(crate) mod dump;
 mod owners;
 pub(crate) mod report;
+pub(crate) mod stopped;
 
 use crate::format::checkpoint::{self, Checkpoint, ReplicaState};
 use crate::format::entry::{Cell, ENTRY_BYTES};
+use crate::format::record::Record;
 use crate::format::starts::{self, Starts};
 use crate::format::{BLOCK, Salt};
 use crate::journal::reader::Reader;
@@ -113,6 +115,11 @@ impl Offline {
 
     /// All replicas after the last record of the journal.
     pub(crate) fn replay(&self, report: &mut Report) -> Result<ReplayedDisk, Error> {
+        self.replay_with(report, &mut |_| ())
+    }
+
+    /// The same, and passes each record to `each`.
+    fn replay_with(&self, report: &mut Report, each: &mut dyn FnMut(&Record)) -> Result<ReplayedDisk, Error> {
         let mut replicas = ReplayedDisk::of(
             &self.checkpoint.replicas,
             self.salt,
@@ -129,12 +136,14 @@ impl Offline {
                 replicas.replay(record).ok_or_else(|| {
                     Error::corrupt("the journal", format!("record {} does not fit its copy", record.lsn))
                 })?;
+                each(record);
             }
             if !whole {
                 break;
             }
         }
         replicas.forget_dropped();
+        replicas.has_lost_records = applied > report.end;
         if let Some((summary, _)) = summaries.read(&self.checkpoint).filter(|_| applied <= report.end) {
             replicas.restore_digests(SavedDigests::new(summary.digests), report.records > 0);
         }

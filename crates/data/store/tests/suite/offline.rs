@@ -3,8 +3,8 @@
 use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Dir, MemDir};
-use quoin_store::{Engine, Error, Lsn, check, dump};
-use quoin_types::{ReplicaId, Seq};
+use quoin_store::{Engine, Error, Lsn, StoppedDisk, View, check, dump};
+use quoin_types::{ExtentIndex, ReplicaId, Seq};
 use std::sync::Arc;
 
 const TWO: ReplicaId = ReplicaId(2);
@@ -85,4 +85,26 @@ fn problems_are_named() {
         let problems = checked(&image).problems;
         assert!(problems.len() == 1 && problems[0].message.contains(expected), "{name}: {problems:?}");
     }
+}
+
+#[test]
+fn a_stopped_disk_gives_only_intact_blocks() {
+    let (dir, engine) = disk_in_use();
+    drop(engine);
+    let mut engine = open(&dir);
+    checkpoint_into_maps(&mut engine);
+    engine.shutdown().unwrap();
+    let at = bytes_of(&dir, "data").chunks(BLOCK).rposition(|found| found == block(5)).unwrap() * BLOCK;
+    flip(&dir, "data", at as u64 + 9, 1);
+    flip(&dir, "map.1", 4096 + 96 + 5, 1);
+    flip(&dir, "map.1", 20, 1);
+    let before = contents(&dir);
+    let disk = StoppedDisk::open(&(Arc::new(dir.clone()) as Arc<dyn Dir>)).unwrap();
+    let map = disk.map(ONE, View::Live, ExtentIndex(0)).unwrap();
+    let mut buffer = vec![0; EXTENT as usize];
+    let [rotten, unknown] = [0, 1].map(|extent| map.extents[&ExtentIndex(extent)]);
+    assert_eq!(disk.read(&rotten, u16::MAX, &mut buffer), !(1 << 3));
+    assert_eq!(buffer[..BLOCK], block(4));
+    assert_eq!((disk.read(&unknown, u16::MAX, &mut buffer), unknown.info().zero_mask), (0, 0));
+    assert!(contents(&dir) == before);
 }

@@ -7,7 +7,8 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestRunner};
 use quoin_disk::{Dir, MemDir};
 use quoin_store::{
-    ApplyJob, CheckpointJob, Engine, ExtentOutcome, Lsn, ReadOutcome, ReadPlan, SyncJob, View,
+    ApplyJob, CheckpointJob, Engine, ExtentOutcome, Lsn, ReadOutcome, ReadPlan, StoppedDisk, StoredReplica,
+    SyncJob, View,
 };
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -533,6 +534,7 @@ impl World {
         (self.sync, self.apply, self.checkpoint) = (None, None, None);
         self.reads.clear();
         assert_sound(&image);
+        let stopped = observe_stopped(&image);
         let (mut engine, opened) = start(Arc::new(image.clone()), self.boot).unwrap();
         assert!(!opened.has_read_maps);
         if opened.power_was_lost {
@@ -550,6 +552,7 @@ impl World {
         self.history = BTreeMap::from([(opened.end, vec![self.twin.clone()])]);
         self.accepted = opened.end;
         self.check();
+        assert_eq!(stopped, seen(&self.twin), "the disk looked different before it was started");
         opened
     }
 
@@ -622,6 +625,31 @@ fn observe(engine: &mut Engine) -> Seen {
         seen.insert(id.0, (replica.meta.clone(), replica.position.0, states));
     }
     seen
+}
+
+/// The same for a disk that is not started.
+fn observe_stopped(image: &MemDir) -> Seen {
+    let disk = StoppedDisk::open(&(Arc::new(image.process_crash()) as Arc<dyn Dir>)).unwrap();
+    let state = |id, snapshot| {
+        let map = disk.map(id, view(snapshot), ExtentIndex(0)).unwrap();
+        let mut data = vec![0; SEGMENT_BLOCKS.next_multiple_of(16) as usize * BLOCK];
+        for (extent, stored) in &map.extents {
+            let buffer = &mut data[extent.byte_offset() as usize..][..EXTENT as usize];
+            assert_eq!(disk.read(stored, u16::MAX, buffer), !stored.info().zero_mask);
+        }
+        let blocks = data.chunks(BLOCK).map(|block| u64::from_le_bytes(*block.first_chunk().unwrap()));
+        let versions = map.extents.iter().map(|(extent, stored)| (extent.0, stored.info().version.0));
+        (
+            blocks.take(SEGMENT_BLOCKS as usize).collect(),
+            versions.filter(|(_, version)| *version > 0).collect(),
+        )
+    };
+    let replica = |stored: StoredReplica| {
+        let views = stored.snapshots.iter().map(|id| Some(id.0)).chain([None]);
+        let states = views.map(|snapshot| (snapshot, state(stored.id, snapshot))).collect();
+        (stored.id.0, (stored.meta, stored.position.0, states))
+    };
+    disk.replicas().map(replica).collect()
 }
 
 fn observe_view(engine: &mut Engine, id: ReplicaId, view: View) -> (Vec<u64>, Vec<(u32, u64)>) {

@@ -2,6 +2,7 @@
 
 mod check;
 mod dump;
+mod export;
 mod inventory;
 mod offline;
 mod replace;
@@ -20,6 +21,8 @@ pub(crate) enum Command {
     Remove(install::disk::remove::RemoveArgs),
     /// Move a node's copies away so that its disk can be replaced; those that cannot move are rebuilt on the new disk
     Replace(replace::ReplaceArgs),
+    /// List the volumes on stopped disks, or copy one into a sparse file; this needs no cluster
+    Export(export::ExportArgs),
     /// Verify everything on a disk, without changing it
     Check(check::CheckArgs),
     /// Print the contents of a disk as text: its records and the entries of its maps
@@ -34,6 +37,7 @@ pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Add(args) => block_on(install::disk::add(args, &client)),
         Command::Remove(args) => block_on(install::disk::remove::run(args, &client)),
         Command::Replace(args) => answer(&client, async |client| replace::run(client, args).await),
+        Command::Export(args) => block_on(export::run(&args, client.output))?.print(client.output),
         Command::Check(args) => check::run(&args, client.output),
         Command::Dump(args) => dump::run(&args),
         Command::Inventory(args) => inventory::run(&args)?.print(client.output),

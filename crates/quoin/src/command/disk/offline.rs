@@ -12,7 +12,7 @@ const WHERE: &str = "a disk's directory is `data_dir` in the configuration of it
 
 pub(crate) fn open(path: &Path) -> Result<Arc<dyn Dir>, Failure> {
     match OsDir::open(path) {
-        Ok(dir) => Ok(Arc::new(dir)),
+        Ok(dir) => Ok(Arc::new(dir.read_only())),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             Err(Failure::not_found(format!("{} does not exist", path.display())).hint(WHERE))
         }

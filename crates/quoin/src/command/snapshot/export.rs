@@ -2,7 +2,7 @@
 
 use super::names;
 use crate::client::{Client, Cluster};
-use crate::command::image::Image;
+use crate::command::image::{self, Image};
 use crate::command::keys::KeyFlags;
 use crate::command::volume::lookup;
 use crate::command::wait::Progress;
@@ -79,12 +79,6 @@ pub(crate) async fn run(client: &Client, args: ExportArgs) -> Result<Report, Fai
         Size(size_bytes),
         Size(data_bytes)
     );
-    let lost_bytes: u64 = lost.iter().map(|range| range.end - range.start).sum();
-    let lost = lost
-        .iter()
-        .map(|range| serde_json::json!({ "offset": range.start, "bytes": range.end - range.start }));
-    let damage = (lost_bytes > 0)
-        .then(|| serde_json::json!({ "lost_bytes": lost_bytes, "lost": Vec::from_iter(lost) }));
     let json = serde_json::json!({
         "volume": volume,
         "name": name,
@@ -92,17 +86,13 @@ pub(crate) async fn run(client: &Client, args: ExportArgs) -> Result<Report, Fai
         "file": file,
         "size_bytes": size_bytes,
         "data_bytes": data_bytes,
-        "damage": damage,
+        "damage": image::damage(&lost),
     });
-    if lost_bytes == 0 {
+    if lost.is_empty() {
         return Ok(Report::new(text, json));
     }
     Report::new(text, json).print(client.output)?;
-    Err(Failure::new(
-        Kind::Damaged,
-        format!("{file} has zeros in place of {} that are lost", Size(lost_bytes)),
-    )
-    .hint("check its filesystem before you use it; a backup may have the lost ranges"))
+    Err(image::has_zeros(&file, &lost))
 }
 
 /// The reads in flight, and the blocks that no copy has.
