@@ -1,5 +1,5 @@
 //! What only the operating system can provide: the machine's clock, memory that devices and other processes can read,
-//! sockets that outlive a process, what their other ends have read or sent, read-only mounts, frozen filesystems, the process's
+//! sockets that outlive a process, what their other ends have read or sent, read-only mounts, frozen filesystems, a file's writers, the process's
 //! limits, and the scheduling of threads. Files are in `quoin_disk`.
 //! The one cipher that has no safe binding is here, too.
 
@@ -21,5 +21,6 @@ pub mod scheduling;
 pub mod shared;
 pub mod silence;
 pub mod unread;
+pub mod writers;
 #[cfg(feature = "xts")]
 pub mod xts;
