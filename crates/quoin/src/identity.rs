@@ -58,18 +58,22 @@ pub(crate) fn load(files: &[PathBuf]) -> Result<Option<Identity>, Error> {
         let (credentials, trust) = IdentityFile::load(path)?.open()?;
         return Ok(credentials.map(|credentials| Identity { credentials, trust: trust.message().clone() }));
     }
-    let authorities: Vec<Authority> =
-        files.iter().map(|path| Authority::load(path)).collect::<Result<_, _>>()?;
-    let credentials = Credentials::self_signed(Key::generate()?, Principal::owner_of_ca(), &authorities)?;
-    // It does not require TLS: the file may be there before the managers have been restarted with it.
-    let trust = v1::Trust {
-        authorities: authorities.iter().map(Authority::to_message).collect(),
-        ..Default::default()
-    };
-    Ok(Some(Identity { credentials, trust }))
+    let authorities = files.iter().map(|path| Authority::load_all(path)).collect::<Result<Vec<_>, _>>()?;
+    Identity::owning(&Vec::from_iter(authorities.into_iter().flatten())).map(Some)
 }
 
 impl Identity {
+    /// The admin who has these CAs.
+    pub(crate) fn owning(authorities: &[Authority]) -> Result<Self, Error> {
+        let credentials = Credentials::self_signed(Key::generate()?, Principal::owner_of_ca(), authorities)?;
+        // It does not require TLS: the file may be there before the managers have been restarted with it.
+        let trust = v1::Trust {
+            authorities: authorities.iter().map(Authority::to_message).collect(),
+            ..Default::default()
+        };
+        Ok(Self { credentials, trust })
+    }
+
     /// What a connection needs.
     pub(crate) fn open(self) -> Result<(Option<Credentials>, Trust), Failure> {
         Ok((Some(self.credentials), Trust::new(self.trust)?))

@@ -94,7 +94,6 @@ fn a_cluster_is_closed_and_gets_a_new_ca_while_clients_write() {
     roles.terminate("gateway-2", PATIENCE);
     until_it_succeeds(&roles, "gateway forget gateway-2 --yes");
 
-    assert_refused(command(&roles, "identity rotate-ca"), "no new CA");
     let new = roles.new_ca("new.pem");
     give_cas(&mut roles, &[&old, &new]);
     roles.identity = Some(format!("{},{}", old.display(), new.display()).into());

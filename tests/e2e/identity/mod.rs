@@ -5,6 +5,7 @@ mod disasters;
 mod frames;
 mod joining;
 mod methods;
+mod new_ca;
 mod returning;
 mod visitors;
 mod work;

@@ -158,8 +158,8 @@ impl Settings for ManagerSettings {
 
 /// Says what is wrong with the files in `ca`.
 pub(crate) fn check_ca(config: &Config) -> Result<(), Failure> {
-    for path in &config.ca {
-        Authority::load(path).map_err(|error| {
+    for path in config.ca.iter().filter(|_| !quoin_manager_shell::is_ca_pending(&config.data_dir)) {
+        Authority::load_all(path).map_err(|error| {
             let hint = match error.is_missing() {
                 true => format!(
                     "copy it from another manager; for a new cluster, create it once with `quoin identity init --to {}`",

@@ -1,6 +1,7 @@
 //! `quoin identity`.
 
 mod list;
+mod next_ca;
 mod revoke;
 mod rotate;
 
@@ -39,7 +40,7 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with = "off")]
         force: bool,
     },
-    /// Replace the CA with the new one that all managers have in `ca`. Can be interrupted and repeated
+    /// Replace the CA with a new one, and remove the old key from the managers. Can be interrupted and repeated
     RotateCa {
         /// Do not wait for members that are absent; they will have to join again
         #[arg(long)]

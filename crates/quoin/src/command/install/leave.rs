@@ -182,7 +182,7 @@ async fn move_copies(
         notes += "Without a witness, volumes with two copies stop when either server does.\n";
     }
     if !machine.manager_address.is_empty() {
-        notes += "The CA's key was on the machine's system disk. If somebody else may get that disk, replace the CA.\n";
+        notes += "The CA's key was on the machine's system disk. If somebody else may get that disk, run `quoin identity rotate-ca`.\n";
     }
     notes += &mover::what_ends_with(
         name,
