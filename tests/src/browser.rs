@@ -207,6 +207,22 @@ impl Browser {
         );
     }
 
+    /// Fails unless each of these texts can be seen without scrolling, on a small phone and on a laptop.
+    #[track_caller]
+    pub fn check_first_screen(&self, texts: &[&str]) {
+        for (width, height) in [(360, 640), (WIDE, 650)] {
+            self.look(width, height, "light");
+            let unseen = self.script(&format!(
+                "const isSeen = (one) => one.checkVisibility() && one.getBoundingClientRect().bottom <= innerHeight;
+                 const seen = [...document.querySelectorAll('main :is(span, a)')].filter(isSeen);
+                 return {}.filter((text) => !seen.some((one) => one.textContent.includes(text)));",
+                json!(texts)
+            ));
+            assert_eq!(unseen, json!([]), "{width} by {height}");
+        }
+        self.look(WIDE, 900, "light");
+    }
+
     /// Fails if the page has an accessibility error or is too wide, on a phone or in either theme. Also calls
     /// [`Browser::check_log`].
     #[track_caller]

@@ -133,6 +133,46 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
 }
 
 #[test]
+fn input_is_checked_before_the_confirmation_and_a_second_click_does_nothing() {
+    let dev = Dev::start(&["--size", "64MiB"]);
+    quoin(&dev, "volume create trial --from vol1");
+    let browser = logged_in(&dev);
+    browser.click("Volumes");
+    browser.click("Create a volume");
+    for (name, size, refusal) in
+        [("db", "10", "Size: write a number and its unit"), ("vol1", "1GiB", "has this name")]
+    {
+        browser.fill("Name of the new volume", name);
+        browser.fill("Size", size);
+        browser.click("Continue");
+        assert!(!browser.until_shown(refusal).contains("quoin volume create"));
+    }
+    browser.check("action-refused");
+    let open_vol1 = || ["Volumes", "vol1"].map(|link| browser.click(link));
+    open_vol1();
+    browser.click("Delete");
+    browser.until_shown("Its clone trial will keep working");
+    browser.check("action-clone-stays");
+
+    open_vol1();
+    browser.click("Back up");
+    browser.click("Continue");
+    browser.until_shown("quoin backup create vol1");
+    // A browser only sometimes sends both clicks of a quick pair.
+    let twice = "const form = document.querySelector('section form');
+                 const send = () => fetch('do', { method: 'POST', body: new URLSearchParams(new FormData(form)) });
+                 return (await Promise.all([send(), send()])).map((answer) => answer.status);";
+    assert_eq!(browser.script(twice), json!([200, 200]));
+    carry_out(&browser, &[], "quoin backup create vol1", "Back up a volume");
+    let jobs = dev.json(&["backup", "jobs", "--all"]);
+    assert_eq!(
+        jobs["jobs"].as_array().unwrap().iter().filter(|job| job["task"] == "create").count(),
+        1,
+        "{jobs}"
+    );
+}
+
+#[test]
 fn a_node_is_cordoned_maintained_and_drained_and_a_bundle_is_downloaded() {
     let dev = Dev::start(&[]);
     let browser = logged_in(&dev);

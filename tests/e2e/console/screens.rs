@@ -42,6 +42,7 @@ fn a_healthy_cluster_shows_its_volumes_their_speed_and_their_space() {
     quoin(&dev, "backup create db");
     let browser = logged_in(&dev);
     browser.until_shown("Bytes per second");
+    browser.check_first_screen(&[SAFE, "Volumes can hold", "db", "shop/orders", "vol1"]);
     visit_all(
         &browser,
         "healthy",
@@ -69,6 +70,57 @@ fn a_healthy_cluster_shows_its_volumes_their_speed_and_their_space() {
     browser.until_shown("shop/orders");
     browser.check("healthy-node");
     load.stop();
+}
+
+#[test]
+fn volumes_are_sorted_by_load_and_backup_and_found_by_words_and_backups_by_any_name() {
+    let (dev, load) = in_use();
+    for line in ["backup create db", "backup create pvc-7f3a monday", "volume rename pvc-7f3a renamed"] {
+        quoin(&dev, line);
+    }
+    quoin(&dev, "volume set vol1 --label team=search");
+    let browser = logged_in(&dev);
+    let until_rows = |expected: &[&str]| {
+        until(&format!("the rows {expected:?}"), PATIENCE, || {
+            let rows = "return [...document.querySelectorAll('tbody tr')].map((row) => row.innerText.trim().split(/\\s/u)[0])";
+            let rows = browser.try_script(rows)?;
+            if rows == json!(expected) { Ok(()) } else { Err(rows.to_string()) }
+        });
+    };
+    let search = |label: &str, words: &str, expected: &[&str]| {
+        browser.fill(label, words);
+        browser.click("Search");
+        until_rows(expected);
+    };
+    browser.click("Volumes");
+    browser.until_shown("never");
+    browser.click("By load");
+    until_rows(&["db", "shop/orders", "vol1"]);
+    browser.click("By last backup");
+    until_rows(&["vol1", "db", "shop/orders"]);
+    search("Name, claim, label or gateway", "team=search", &["vol1"]);
+    search("Name, claim, label or gateway", "orders  SHOP", &["shop/orders"]);
+    search("Name, claim, label or gateway", "orders search", &[]);
+    browser.click("Backups");
+    for words in ["pvc-7f3a@monday", "renamed", "shop/orders monday"] {
+        search("Volume, claim, backup or repository", "nothing", &[]);
+        search("Volume, claim, backup or repository", words, &["pvc-7f3a@monday"]);
+    }
+    browser.until_shown("claim shop/orders, the volume is renamed now");
+    browser.check("backups-renamed");
+    load.stop();
+}
+
+#[test]
+fn managers_that_are_down_are_not_counted_as_reachable() {
+    let dev = Dev::start(&["--managers", "3"]);
+    let browser = logged_in(&dev);
+    browser.until_shown("3 of 3\nreachable");
+    for manager in ["cluster-manager-2", "cluster-manager-3"] {
+        dev.control("stop", manager).ok();
+    }
+    assert!(!browser.until_shown("1 of 3\nreachable").contains("3 of 3"));
+    browser.check("outage-counted");
 }
 
 #[test]

@@ -101,6 +101,44 @@ fn people_act_under_their_own_names_and_only_as_far_as_their_role_allows() {
 }
 
 #[test]
+fn in_a_browser_a_read_only_user_sees_every_screen_and_no_action() {
+    let roles = Roles::start();
+    command(&roles, "volume create db --size 1GiB").ok();
+    command(&roles, "snapshot create db monday").ok();
+    let listen = free_address();
+    let url = format!("http://{listen}");
+    let _console = start(&roles, listen, &url, &[]);
+    let browser = Browser::start();
+    browser.open(&link(&roles, &person(&roles, "read-only", "viewer"), &url));
+    browser.until_shown("read-only/viewer");
+    let changes = "return document.querySelectorAll('main a[href^=do], main form[method=post]').length";
+    for (link, text) in [
+        ("Overview", "Volumes can hold"),
+        ("Volumes", "never"),
+        ("db", "monday"),
+        ("Machines", "Other roles"),
+        ("node-1", "Serial number"),
+        ("Space", "If all volumes were full"),
+        ("Schedules", "Nothing is scheduled"),
+        ("Backups", "All backups"),
+        ("Standbys", "There are no standbys"),
+        ("Members", "Members"),
+        ("Activity", "Nothing is being repaired"),
+    ] {
+        browser.click(link);
+        browser.until_shown(text);
+        assert_eq!(browser.script(changes), 0, "{link}");
+    }
+    browser.check("viewer-activity");
+    browser.open(&format!("{url}/do?action=delete&volume=db&id=1"));
+    browser.until_shown("Only admins can change something");
+    browser.check("viewer-refused");
+    command(&roles, "identity revoke read-only/viewer").ok();
+    browser.click("Volumes");
+    browser.until_shown(&format!("quoin console login --url {url}"));
+}
+
+#[test]
 fn it_serves_https_to_a_browser() {
     let roles = Roles::start();
     let (listen, dir) = (free_address(), roles.beside("certificates"));

@@ -73,9 +73,12 @@ impl Group {
             Self::ReleaseAmd64 | Self::ReleaseArm64 | Self::ReleaseDebian13 => &[],
             Self::EndToEnd => &[""],
             Self::Upgrades => &["upgrade::"],
-            Self::Browser => {
-                &["console::actions::", "console::screens::", "console::shared::it_serves_https"]
-            }
+            Self::Browser => &[
+                "console::actions::",
+                "console::screens::",
+                "console::shared::it_serves_https",
+                "console::shared::in_a_browser",
+            ],
             Self::Attach => &[
                 "attach::",
                 "guest::",

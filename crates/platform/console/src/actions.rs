@@ -1,21 +1,14 @@
 //! What admins can do: for each action its form, its effect and its command.
 
 use crate::Trouble;
+use crate::fields::{Facts, Field, Kind};
 use crate::http::{Params, link};
+use quoin_api::v1::Volume;
 use quoin_diagnosis::copies::risk_of;
+use quoin_diagnosis::states::stays_for_clones;
 
 /// The longest value in a form.
 const VALUE_BYTES_MAX: usize = 256;
-
-/// Something that the admin fills in.
-pub(crate) struct Field {
-    pub(crate) key: &'static str,
-    pub(crate) label: &'static str,
-    pub(crate) help: &'static str,
-    pub(crate) default: &'static str,
-    /// If it is left empty, the command goes without the option `--key`.
-    pub(crate) is_optional: bool,
-}
 
 /// In `effect` and `command`, `{key}` stands for a field, or for a parameter of the link that leads to the action.
 #[derive(Clone, Copy)]
@@ -27,10 +20,6 @@ pub(crate) struct Action {
     command: &'static str,
     /// The parameter that has to be typed to confirm it, if it destroys or replaces data.
     typed: Option<&'static str>,
-}
-
-const fn field(key: &'static str, label: &'static str, help: &'static str, default: &'static str) -> Field {
-    Field { key, label, help, default, is_optional: false }
 }
 
 const fn action(
@@ -47,26 +36,32 @@ const fn dangerous(typed: &'static str, action: Action) -> Action {
     Action { typed: Some(typed), ..action }
 }
 
-const NEW_NAME: Field = field("name", "Name of the new volume", "It is also the name of its NBD export.", "");
-const COPIES: Field = field("copies", "Copies", "With three, any one machine can fail.", "3");
+const NEW_NAME: Field =
+    Kind::NewVolume.field("name", "Name of the new volume", "It is also the name of its NBD export.", "");
+const COPIES: Field = Kind::Copies.field("copies", "Copies", "With three, any one machine can fail.", "3");
 /// Only the managers know what suits the cluster.
 const NEW_COPIES: Field = Field {
     is_optional: true,
-    ..field("copies", "Copies", "Leave it empty for three, or for two on two servers with a witness.", "")
+    ..Kind::Copies.field(
+        "copies",
+        "Copies",
+        "Leave it empty for three, or for two on two servers with a witness.",
+        "",
+    )
 };
 
 const ACTIONS: [Action; 17] = [
     action(
         "create",
         "Create a volume",
-        &[NEW_NAME, field("size", "Size", "For example 10GiB.", ""), NEW_COPIES],
+        &[NEW_NAME, Kind::Size.field("size", "Size", "For example 10GiB.", ""), NEW_COPIES],
         "This creates the empty volume {name} with a size of {size}. It takes space only as it is written.",
         "volume create {name} --size {size} --copies {copies}",
     ),
     action(
         "grow",
         "Grow a volume",
-        &[field("size", "New size", "For example 20GiB. Volumes cannot shrink.", "")],
+        &[Kind::Size.field("size", "New size", "For example 20GiB. Volumes cannot shrink.", "")],
         "This grows {volume} to {size}, even while it is in use. Its filesystem has to be grown separately.",
         "volume resize {volume} --size {size}",
     ),
@@ -82,8 +77,8 @@ const ACTIONS: [Action; 17] = [
         "limit",
         "Limit a volume",
         &[
-            field("iops", "Requests per second", "At least 100, or 0 for no limit.", "0"),
-            field("bandwidth", "Bytes per second", "At least 1MiB, or 0 for no limit.", "0"),
+            Kind::Iops.field("iops", "Requests per second", "At least 100, or 0 for no limit.", "0"),
+            Kind::Bandwidth.field("bandwidth", "Bytes per second", "At least 1MiB, or 0 for no limit.", "0"),
         ],
         "This replaces the limits of {volume}. Requests above them wait, and none fails.",
         "volume limit {volume} --iops {iops} --bandwidth {bandwidth}",
@@ -91,7 +86,7 @@ const ACTIONS: [Action; 17] = [
     action(
         "snapshot",
         "Take a snapshot",
-        &[field("name", "Name of the snapshot", "For example before-upgrade.", "")],
+        &[Kind::NewSnapshot.field("name", "Name of the snapshot", "For example before-upgrade.", "")],
         "This keeps what {volume} contains now as {volume}@{name}. Its clients are not interrupted.",
         "snapshot create {volume} {name}",
     ),
@@ -127,7 +122,7 @@ const ACTIONS: [Action; 17] = [
     action(
         "back-up",
         "Back up a volume",
-        &[field("repository", "Repository", "One that the movers have open.", "")],
+        &[Kind::Repository.field("repository", "Repository", "One that the movers have open.", "")],
         "This backs up {volume} as it is now to the repository {repository}, in the background.",
         "backup create {volume} --repository {repository} --no-wait",
     ),
@@ -180,7 +175,7 @@ const ACTIONS: [Action; 17] = [
     action(
         "maintenance",
         "Announce maintenance",
-        &[field("for", "Duration", "For example 30m or 2h, and at most 7 days.", "1h")],
+        &[Kind::Maintenance.field("for", "Duration", "For example 30m or 2h, and at most 7 days.", "1h")],
         "For {for}, the copies on the machine of {node} are not rebuilt elsewhere while it is down. \
          This is refused if a volume or the managers cannot do without it.",
         "node maintenance {node} --for {for}",
@@ -296,6 +291,28 @@ impl<'a> Asked<'a> {
             }
         }
         std::iter::once("quoin").chain(command.split(' ')).map(word).collect()
+    }
+
+    /// The name that the form gives to a new volume.
+    pub(crate) fn new_name(&self) -> Option<&str> {
+        self.action
+            .fields
+            .iter()
+            .find(|field| field.kind == Kind::NewVolume)
+            .map(|field| self.params.text(field.key))
+    }
+
+    pub(crate) fn check_fields(&self, facts: Facts<'_>) -> Result<(), Trouble> {
+        let flaw = |field: &Field| {
+            let value = Some(self.params.text(field.key)).filter(|value| !value.is_empty())?;
+            Some(Trouble::new(format!("{}: {}.", field.label, field.kind.flaw(value, facts)?)))
+        };
+        self.action.fields.iter().find_map(flaw).map_or(Ok(()), Err)
+    }
+
+    /// What the action leaves in place, although its title suggests otherwise.
+    pub(crate) fn stays(&self, volume: &Volume) -> Option<String> {
+        stays_for_clones(volume).filter(|_| self.action.name == "delete")
     }
 
     /// The command, quoted for a shell.

@@ -6,6 +6,7 @@
 
 mod actions;
 mod cache;
+mod fields;
 mod http;
 mod pages;
 mod routes;

@@ -1,6 +1,7 @@
 //! Decides who may ask for what, and who answers.
 
 use crate::actions::Asked;
+use crate::fields::Facts;
 use crate::http::{self, Address, Params, Response, html, plain, redirect, respond, with_header};
 use crate::pages::{self, Visit};
 use crate::sessions::{Session, Sessions, is_same};
@@ -102,7 +103,7 @@ impl Site {
         }
         let visit = Visit::begin(&self.source, &params, session.is_admin).await;
         let (status, page) = match screen {
-            "do" => self.review(&visit),
+            "do" => self.review(&visit).await,
             _ => pages::show(screen, &visit, &session).await,
         };
         let outcome = if head.headers.contains_key(UPDATE) { None } else { session.outcome.lock().take() };
@@ -208,28 +209,41 @@ impl Site {
             Ok(response) => response,
             Err(trouble) => {
                 let visit = Visit::begin(&self.source, params, true).await;
-                let page = pages::action::show(Asked::read(params).as_ref(), Some(&trouble));
+                let page = pages::action::show(Asked::read(params).as_ref(), Some(&trouble), None);
                 self.frame(StatusCode::UNPROCESSABLE_ENTITY, page, &visit, session, None)
             }
         }
     }
 
-    fn review(&self, visit: &Visit<'_>) -> (StatusCode, Page) {
+    async fn review(&self, visit: &Visit<'_>) -> (StatusCode, Page) {
         let Some(asked) = Asked::read(visit.params) else {
             return pages::not_found("There is no such action.");
         };
         if !visit.is_admin {
             return (
                 StatusCode::FORBIDDEN,
-                pages::action::show(None, Some(&Trouble::new("Only admins can change something."))),
+                pages::action::show(None, Some(&Trouble::new("Only admins can change something.")), None),
             );
         }
-        let trouble = asked.is_filled_in().then(|| self.check(&asked).err()).flatten();
-        (StatusCode::OK, pages::action::show(Some(&asked), trouble.as_ref()))
+        let find = async |name: Option<&str>| {
+            let name = name.filter(|_| asked.is_filled_in() && visit.current_status().is_some())?;
+            self.source.volume_named(name).await.ok()
+        };
+        let (volume, namesake) =
+            tokio::join!(find(asked.volume().map(|(name, _)| name)), find(asked.new_name()));
+        let facts = Facts {
+            status: visit.current_status(),
+            volume: volume.as_ref(),
+            is_name_taken: namesake.is_some(),
+        };
+        let trouble = asked.is_filled_in().then(|| self.check(&asked, facts).err()).flatten();
+        let stays = volume.as_ref().and_then(|volume| asked.stays(volume));
+        (StatusCode::OK, pages::action::show(Some(&asked), trouble.as_ref(), stays))
     }
 
-    fn check(&self, asked: &Asked<'_>) -> Result<Vec<String>, Trouble> {
+    fn check(&self, asked: &Asked<'_>, facts: Facts<'_>) -> Result<Vec<String>, Trouble> {
         let words = asked.words()?;
+        asked.check_fields(facts)?;
         self.commands.check(&words).map(|()| words)
     }
 
@@ -250,11 +264,18 @@ impl Site {
 
     async fn act(&self, params: &Params, session: &Session) -> Result<Response, Trouble> {
         let asked = Asked::read(params).ok_or_else(|| Trouble::new("There is no such action."))?;
-        let words = self.check(&asked)?;
+        let words = self.check(&asked, Facts::default())?;
         asked.check_confirmation()?;
-        self.check_names(&asked).await?;
-        let managers = session.managers.clone();
-        let outcome = self.run(move |commands| commands.run(&words, managers)).await;
+        let mut confirmation = session.confirmation(params.text("once")).lock_owned().await;
+        let outcome = match confirmation.clone() {
+            Some(outcome) => outcome,
+            None => {
+                self.check_names(&asked).await?;
+                let managers = session.managers.clone();
+                // The command keeps the lock, because a second click makes the browser drop the first request.
+                self.run(move |commands| confirmation.insert(commands.run(&words, managers)).clone()).await
+            }
+        };
         self.source.expire();
         *session.outcome.lock() = Some(outcome?);
         Ok(redirect(&asked.afterwards()))

@@ -22,6 +22,8 @@ pub const LINK_LASTS: Duration = Duration::from_secs(300);
 const SESSIONS_MAX: usize = 32;
 /// The most used links of one person that are remembered until they expire.
 const LINKS_MAX: usize = 256;
+/// The most confirmations of one session that are remembered.
+const CONFIRMATIONS_MAX: usize = 32;
 
 /// Who may log in, and in whose name they act.
 pub enum Access {
@@ -42,8 +44,29 @@ pub(crate) struct Session {
     pub(crate) managers: Managers,
     /// The outcome of the last action, until a page has shown it.
     pub(crate) outcome: Mutex<Option<String>>,
+    /// The last confirmations that were sent, by their random parts, the oldest first.
+    confirmations: Mutex<VecDeque<(String, Confirmation)>>,
     person: Option<Peer>,
     began: Moment,
+}
+
+/// The outcome of an action that was confirmed. It is locked while the action runs.
+pub(crate) type Confirmation = Arc<tokio::sync::Mutex<Option<Result<String, Trouble>>>>;
+
+impl Session {
+    /// A second click sends the same form, and so gets the same one.
+    pub(crate) fn confirmation(&self, once: &str) -> Confirmation {
+        let mut all = self.confirmations.lock();
+        if let Some((_, known)) = all.iter().find(|(key, _)| key == once && !once.is_empty()) {
+            return Arc::clone(known);
+        }
+        if all.len() == CONFIRMATIONS_MAX {
+            all.pop_front();
+        }
+        let new = Confirmation::default();
+        all.push_back((once.to_owned(), Arc::clone(&new)));
+        new
+    }
 }
 
 #[derive(Default)]
@@ -147,6 +170,7 @@ impl Sessions {
             is_admin: principal.is_none_or(|principal| principal.role == Role::Admin),
             managers,
             outcome: Mutex::default(),
+            confirmations: Mutex::default(),
             person,
             began: clock::now(),
         });

@@ -5,15 +5,16 @@ use crate::sessions::Session;
 use quoin_api::measured::MEMBERS_ANSWER_WITHIN;
 use quoin_api::v1::{self, Condition, MeasureRequest, Measurements, VolumeOrder, VolumeSummary};
 use quoin_backup::Series;
+use quoin_diagnosis::states::claim;
 use quoin_mover::Listed;
 use quoin_rpc::{Attempt, Managers, Refusal, list_backups};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::{Response, Status};
 
 /// How long most answers are used.
 const USUAL: Duration = Duration::from_secs(2);
-/// The same for those that take more work: the index of more than a few volumes, volumes' pools, and lists of backups.
+/// The same for those that take more work: the index of more than a few volumes, and lists of backups.
 const COSTLY: Duration = Duration::from_secs(30);
 const FEW_VOLUMES: usize = 2000;
 /// How long a page waits for the managers' own state, and for what they have to ask others about. It shows without that,
@@ -24,6 +25,8 @@ const LITTLE_PATIENCE: Duration = Duration::from_millis(50);
 const LIVE_MS: u64 = 10_000;
 /// How many of the slowest volumes are asked for.
 const SLOWEST: u32 = 5;
+/// The same for the busiest. The managers name no more.
+const BUSIEST: u32 = 100;
 /// How many of a storage node's volumes are asked for at once.
 const VOLUMES_OF_NODE: u32 = 25;
 
@@ -31,6 +34,7 @@ const VOLUMES_OF_NODE: u32 = 25;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Question {
     Slowest,
+    Busiest,
     Volumes(Vec<u64>),
     Volume { id: u64, last_ms: u64 },
     Disks(Vec<u64>),
@@ -41,7 +45,7 @@ pub(crate) struct Index {
     /// By name.
     pub(crate) volumes: Vec<VolumeSummary>,
     /// Positions in `volumes`, in the order of each [`Sort`].
-    orders: [Vec<u32>; 4],
+    orders: [Vec<u32>; 5],
     /// The namespaces of claims, by the space that they use.
     pub(crate) namespaces: Vec<Namespace>,
 }
@@ -61,6 +65,7 @@ pub(crate) enum Sort {
     Name,
     Size,
     Used,
+    LastBackup,
 }
 
 impl Index {
@@ -83,6 +88,7 @@ impl Index {
             by(|_| 0),
             by(|volume| !volume.size_bytes),
             by(|volume| !volume.used_bytes.unwrap_or(0)),
+            by(|volume| volume.backed_up_unix_ms),
         ];
         let claimed =
             volumes.chunk_by(|a, b| a.namespace == b.namespace).filter(|some| !some[0].namespace.is_empty());
@@ -111,8 +117,11 @@ impl Namespace {
 /// A backup in some repository.
 pub(crate) struct Backup {
     pub(crate) repository: String,
-    pub(crate) series: String,
+    pub(crate) series: Series,
+    /// Its name when the backup was taken.
     pub(crate) volume: String,
+    /// Empty if it had none.
+    pub(crate) claim: String,
     pub(crate) name: String,
     pub(crate) created_unix_ms: u64,
     pub(crate) data_bytes: u64,
@@ -132,12 +141,10 @@ pub(crate) struct Source {
     status: Cache<(), v1::ClusterStatus>,
     index: Cache<(), Index>,
     summaries: Cache<Vec<u64>, Vec<VolumeSummary>>,
-    /// The pool of each volume, by the ids that a page shows.
-    pools: Cache<BTreeSet<u64>, BTreeMap<u64, String>>,
     volumes: Cache<u64, v1::Volume>,
     measurements: Cache<Question, Measurements>,
     events: Cache<(), Vec<v1::Event>>,
-    space: Cache<(), (v1::Quotas, v1::Capacity)>,
+    space: Cache<(), v1::Quotas>,
     /// By the time that it covers.
     usage: Cache<u64, v1::Usage>,
     manager_list: Cache<(), v1::ListManagersReply>,
@@ -162,7 +169,6 @@ impl Source {
                 PATIENCE,
             ),
             summaries: Cache::new(|_| USUAL, PATIENCE),
-            pools: Cache::new(|_| COSTLY, PATIENCE),
             volumes: Cache::new(|_| USUAL, PATIENCE),
             measurements: Cache::new(|_| USUAL / 2, LITTLE_PATIENCE),
             events: Cache::new(|_| USUAL, PATIENCE),
@@ -183,7 +189,6 @@ impl Source {
         self.status.expire();
         self.index.expire();
         self.summaries.expire();
-        self.pools.expire();
         self.volumes.expire();
         self.volumes_on.expire();
         self.standbys.expire();
@@ -238,29 +243,6 @@ impl Source {
         self.summaries.get(&ids, || fetch(self.managers.clone(), ids.clone())).await
     }
 
-    /// Summaries lack the pool. This takes at most one request for each volume, however many the cluster has.
-    pub(crate) async fn pools(&self, ids: BTreeSet<u64>) -> Known<BTreeMap<u64, String>> {
-        let fetch = |managers: Managers, mut ids: BTreeSet<u64>| async move {
-            let mut pools = BTreeMap::new();
-            while let Some(first) = ids.pop_first() {
-                let request = v1::ListVolumesRequest {
-                    after: first.saturating_sub(1),
-                    page_size: ids.len() as u32 + 1,
-                    without_segments: true,
-                    with_retained: true,
-                    ..Default::default()
-                };
-                for volume in quoin_rpc::ask!(managers, list_volumes, request).await?.volumes {
-                    if volume.id == first || ids.remove(&volume.id) {
-                        pools.insert(volume.id, volume.pool().to_owned());
-                    }
-                }
-            }
-            Ok(pools)
-        };
-        self.pools.get(&ids, || fetch(self.managers.clone(), ids.clone())).await
-    }
-
     pub(crate) async fn volume(&self, cluster_id: &[u8], id: u64) -> Known<v1::Volume> {
         let volume = Some(v1::VolumeRef { cluster_id: cluster_id.to_vec(), id });
         let request = v1::GetVolumeRequest { name: String::new(), volume };
@@ -280,6 +262,9 @@ impl Source {
         let request = match question.clone() {
             Question::Slowest => {
                 MeasureRequest { leading: SLOWEST, order: VolumeOrder::Latency.into(), ..live }
+            }
+            Question::Busiest => {
+                MeasureRequest { leading: BUSIEST, order: VolumeOrder::Requests.into(), ..live }
             }
             Question::Volumes(volumes) => MeasureRequest { volumes, ..live },
             Question::Volume { id, last_ms } => {
@@ -305,12 +290,10 @@ impl Source {
         self.events.get(&(), || async { Ok(reply.await?.events) }).await
     }
 
-    pub(crate) async fn space(&self) -> Known<(v1::Quotas, v1::Capacity)> {
+    pub(crate) async fn space(&self) -> Known<v1::Quotas> {
         let quotas =
             self.ask(v1::GetQuotasRequest {}, |mut to, request| async move { to.get_quotas(request).await });
-        let request = v1::GetCapacityRequest::default();
-        let capacity = self.ask(request, |mut to, request| async move { to.get_capacity(request).await });
-        self.space.get(&(), || async { Ok((quotas.await?, capacity.await?)) }).await
+        self.space.get(&(), || quotas).await
     }
 
     /// This is answered even without a leader.
@@ -439,7 +422,8 @@ async fn add_repository(
             .extend(listed.damage.map(|damage| format!("The series {} is damaged: {damage}", listed.series)));
         backups.all.extend(listed.backups.into_iter().map(|backup| Backup {
             repository: name.to_owned(),
-            series: listed.series.to_string(),
+            series: listed.series,
+            claim: claim(&backup.about.volume.labels).unwrap_or_default(),
             volume: backup.about.volume.name,
             name: backup.about.name,
             created_unix_ms: backup.about.created_unix_ms,

@@ -2,16 +2,19 @@
 
 use super::sentence;
 use crate::Trouble;
-use crate::actions::{Asked, Field};
-use crate::http::link;
+use crate::actions::Asked;
+use crate::fields::Field;
+use crate::http::{link, secret};
 use crate::view::{Form, FormKind, Input, Link, Page, Part, Prose, Section, Style};
 use quoin_diagnosis::states::Mood;
 use quoin_diagnosis::words::capitalised;
 
-pub(crate) fn show(asked: Option<&Asked<'_>>, trouble: Option<&Trouble>) -> Page {
-    let mut parts =
-        Vec::from_iter(trouble.map(|trouble| Part::Text(Prose::new(Mood::Bad, sentence(&trouble.message)))));
-    parts.extend(trouble.and_then(|trouble| trouble.hint.as_deref()).map(|hint| Part::text(sentence(hint))));
+pub(crate) fn show(asked: Option<&Asked<'_>>, trouble: Option<&Trouble>, stays: Option<String>) -> Page {
+    let mut parts = Vec::from_iter(
+        trouble.map(|trouble| Part::Text(Prose::new(Mood::Bad, capitalised(&sentence(&trouble.message))))),
+    );
+    parts.extend(trouble.and_then(|trouble| without_flags(trouble.hint.as_deref()?)).map(Part::text));
+    parts.extend(stays.map(|text| Part::Warning(Prose::new(Mood::Watch, text))));
     parts.extend(
         asked
             .and_then(Asked::caution)
@@ -35,6 +38,13 @@ pub(crate) fn show(asked: Option<&Asked<'_>>, trouble: Option<&Trouble>) -> Page
         .map(|subject| Prose::new(Mood::Plain, subject));
     page.sections.push(Section::new("", parts));
     page
+}
+
+/// A command's hint, without the advice to give a flag that the form does not have. Whole commands stay.
+fn without_flags(hint: &str) -> Option<String> {
+    let names_flag = |clause: &str| clause.split('`').step_by(2).any(|words| words.contains("--"));
+    let clauses: Vec<&str> = hint.split("; ").filter(|clause| !names_flag(clause)).collect();
+    (!clauses.is_empty()).then(|| capitalised(&sentence(&clauses.join("; "))))
 }
 
 fn hidden(asked: &Asked<'_>, with_fields: bool) -> Vec<(&'static str, String)> {
@@ -78,7 +88,7 @@ fn review(asked: &Asked<'_>) -> Option<[Part; 4]> {
     let back = (!asked.action.fields.is_empty()).then(|| Link::new("Back", link("do", &asked.kept(true))));
     let form = Form {
         kind: FormKind::Change,
-        hidden: hidden(asked, true),
+        hidden: [hidden(asked, true), vec![("once", secret().ok()?)]].concat(),
         submit: Link::new(asked.action.title, "do").styled(if typed.is_some() {
             Style::Dangerous
         } else {
@@ -93,4 +103,17 @@ fn review(asked: &Asked<'_>) -> Option<[Part; 4]> {
         Part::Command(asked.command()?),
         Part::Form(form),
     ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hint_does_not_advise_a_flag() {
+        let hints =
+            ["stop its clients; --force deletes it anyway", "add --now", "see `quoin volume list --all`"];
+        let expected = [Some("Stop its clients."), None, Some("See `quoin volume list --all`.")];
+        assert_eq!(hints.map(without_flags), expected.map(|hint| hint.map(str::to_owned)));
+    }
 }

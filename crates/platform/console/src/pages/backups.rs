@@ -5,9 +5,11 @@ use crate::cache::Known;
 use crate::source::{Backup, Backups};
 use crate::view::{Cell, Page, Part, Prose, Section, Table};
 use quoin_api::v1::{BackupJob, BackupJobStage, BackupJobStatus, ClusterStatus, Volume, backup_task};
-use quoin_diagnosis::states::Mood;
+use quoin_backup::Series;
+use quoin_diagnosis::states::{Mood, is_failing};
 use quoin_diagnosis::words::percent;
 use quoin_types::units::size::Size;
+use std::collections::BTreeMap;
 
 const NO_MOVER: &str = "No mover is running. Backups need `quoin mover` and a repository.";
 
@@ -15,10 +17,18 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
     let known = visit.source.jobs().await;
     let jobs = visit.last(&known, "The list of backup jobs").map_or(&[][..], Vec::as_slice);
     let mut sections =
-        Vec::from_iter(unfinished(jobs, None).map(|table| Section::new("Running or failed", [table])));
+        Vec::from_iter(unfinished(jobs, None).map(|table| Section::new("Not finished", [table])));
     let parts = match status.movers.is_empty() {
         true => vec![Part::empty(NO_MOVER)],
-        false => list(visit, &visit.source.backups(None, &status.movers, jobs).await, None),
+        false => {
+            let (backups, index) =
+                tokio::join!(visit.source.backups(None, &status.movers, jobs), visit.source.index(status));
+            let volumes = visit.last(&index, "The list of volumes").map_or(&[][..], |index| &index.volumes);
+            let names = volumes.iter().filter(|volume| !volume.retained);
+            let names = names
+                .filter_map(|volume| Some((Series::from_ids(&status.cluster_id, volume.id)?, &*volume.name)));
+            list(visit, &backups, None, &names.collect())
+        }
     };
     sections.push(
         Section::new("All backups", parts)
@@ -48,12 +58,23 @@ pub(super) async fn of_volume(visit: &Visit<'_>, status: &ClusterStatus, volume:
     );
     Section::new(
         "Backups",
-        unfinished(jobs, Some(volume.id)).into_iter().chain(list(visit, &backups, Some(volume))),
+        unfinished(jobs, Some(volume.id)).into_iter().chain(list(
+            visit,
+            &backups,
+            Some(volume),
+            &BTreeMap::new(),
+        )),
     )
     .links(back_up)
 }
 
-fn list(visit: &Visit<'_>, known: &Known<Backups>, volume: Option<&Volume>) -> Vec<Part> {
+/// `names` are those that the volumes have now.
+fn list(
+    visit: &Visit<'_>,
+    known: &Known<Backups>,
+    volume: Option<&Volume>,
+    names: &BTreeMap<Series, &str>,
+) -> Vec<Part> {
     if known.last().is_none() && known.trouble.is_none() {
         return vec![Part::empty("The repositories are being listed.")];
     }
@@ -62,29 +83,38 @@ fn list(visit: &Visit<'_>, known: &Known<Backups>, volume: Option<&Volume>) -> V
     let mut parts: Vec<Part> =
         troubles.map(|trouble| Part::Text(Prose::new(Mood::Watch, sentence(trouble)))).collect();
     let finds = visit.finds();
-    let found: Vec<&Backup> = backups
-        .all
-        .iter()
-        .filter(|backup| finds(&[&backup.volume, &backup.name, &backup.repository]))
-        .collect();
+    let renamed = |backup: &Backup| names.get(&backup.series).copied().filter(|name| *name != backup.volume);
+    let is_found = |backup: &&Backup| {
+        let [then, now] =
+            [&backup.volume, renamed(backup).unwrap_or_default()].map(|it| format!("{it}@{}", backup.name));
+        finds(&[&then, &now, &backup.claim, &backup.repository])
+    };
+    let found: Vec<&Backup> = backups.all.iter().filter(is_found).collect();
     let (shown, pager) = match volume {
         Some(_) => visit.paged("volume", "backups", &found, FEW_ROWS),
         None => visit.paged("backups", "page", &found, ROWS_MAX),
     };
     parts.extend(
         (volume.is_none() && !backups.all.is_empty())
-            .then(|| visit.search("backups", "Volume, backup or repository")),
+            .then(|| visit.search("backups", "Volume, claim, backup or repository")),
     );
     let row = |backup: &&Backup| {
         let name = format!("{}@{}", backup.volume, backup.name);
+        let series = backup.series.to_string();
         let mut subject =
-            vec![("backup", name.as_str()), ("repository", &backup.repository), ("series", &backup.series)];
+            vec![("backup", name.as_str()), ("repository", &backup.repository), ("series", &series)];
         subject.extend(backup.is_damaged.then_some(("caution", "damaged")));
         let restore = visit.action("Restore", "restore", &subject);
+        let notes = [
+            backup.is_damaged.then(|| "damaged".to_owned()),
+            (!backup.claim.is_empty()).then(|| format!("claim {}", backup.claim)),
+            renamed(backup).map(|name| format!("the volume is {name} now")),
+        ];
+        let title = if backup.is_damaged { Cell::state((Mood::Bad, name)) } else { Cell::new(name) };
         vec![
-            if backup.is_damaged { Cell::state((Mood::Bad, name)).note("damaged") } else { Cell::new(name) },
+            title.note(Vec::from_iter(notes.into_iter().flatten()).join(", ")),
             // Volumes with the same name can only be told apart by their series.
-            Cell::new(&backup.repository).note(if volume.is_none() { &backup.series } else { "" }),
+            Cell::new(&backup.repository).note(if volume.is_none() { &series } else { "" }),
             when(backup.created_unix_ms),
             Cell::new(Size(backup.data_bytes)),
             Cell::actions(restore),
@@ -117,9 +147,14 @@ pub(super) fn unfinished(all: &[BackupJobStatus], volume: Option<u64>) -> Option
             BackupJobStage::Failed => {
                 Cell::state((Mood::Bad, format!("failed: {}", job.trouble))).note(&job.hint)
             }
+            BackupJobStage::Pending if is_failing(job) => {
+                Cell::state((Mood::Bad, format!("failing: {}", job.trouble)))
+                    .note(format!("It {}.", status.detail))
+            }
             BackupJobStage::Pending => {
                 let mood = if job.trouble.is_empty() { Mood::Plain } else { Mood::Watch };
                 Cell::state((mood, &status.detail))
+                    .note(&job.trouble)
                     .meter((status.total_bytes > 0).then(|| percent(status.done_bytes, status.total_bytes)))
             }
             _ => return None,

@@ -16,7 +16,11 @@ use std::time::Duration;
 pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
     let nodes = nodes(visit, status).await;
     let mut sections = Vec::from_iter(machines(visit, &status.machines));
-    sections.extend([nodes, managers(&status.managers), gateways(visit, &status.gateways)]);
+    sections.extend([
+        nodes,
+        managers(visit.current_managers().unwrap_or_default()),
+        gateways(visit, &status.gateways),
+    ]);
     sections.extend(movers(visit, &status.movers));
     Page { sections, ..Page::new("Machines", "Machines") }
 }
@@ -159,7 +163,7 @@ fn managers(all: &[Manager]) -> Section {
     Section::new(
         "Managers",
         [Table::new(&["Manager", "State", "#Version"], all.iter().take(ROWS_MAX).map(row))
-            .or("No manager is known.")],
+            .or("No manager answers.")],
     )
     .half()
 }

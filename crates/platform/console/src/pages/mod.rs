@@ -24,7 +24,7 @@ use crate::source::Source;
 use crate::view::{Cell, Form, FormKind, Input, Link, Page, Part, Prose, Section};
 use hyper::StatusCode;
 use parking_lot::Mutex;
-use quoin_api::v1::{ClusterStatus, Condition, ListManagersReply, Node};
+use quoin_api::v1::{ClusterStatus, Condition, ListManagersReply, Manager, Node};
 use quoin_diagnosis::states::{self, Mood};
 use quoin_os::clock;
 use quoin_types::units::duration::human;
@@ -63,6 +63,17 @@ impl<'a> Visit<'a> {
             Some(status) => status.cluster_name.clone(),
             None => self.managers().map(|reply| reply.cluster_name.clone()).unwrap_or_default(),
         }
+    }
+
+    pub(crate) fn current_status(&self) -> Option<&ClusterStatus> {
+        self.status.fresh()
+    }
+
+    /// The managers as they are now. Without a leader, the status is old, but any manager knows that.
+    fn current_managers(&self) -> Option<&[Manager]> {
+        self.current_status()
+            .map(|status| &status.managers[..])
+            .or(self.managers().map(|reply| &reply.managers[..]))
     }
 
     fn managers(&self) -> Option<&ListManagersReply> {
@@ -125,15 +136,13 @@ impl<'a> Visit<'a> {
         self.is_admin.then(|| Link::new(text, link("do", &[&[("action", action)], subject].concat())))
     }
 
-    /// Whether some of these texts contains what is searched for.
+    /// Whether each word that is searched for is in one of these texts.
     fn finds(&self) -> impl Fn(&[&str]) -> bool + use<'a> {
-        let wanted = self.params.text("q").as_bytes();
-        move |texts| {
-            let has = |text: &&str| {
-                text.as_bytes().windows(wanted.len()).any(|some| some.eq_ignore_ascii_case(wanted))
-            };
-            wanted.is_empty() || texts.iter().any(has)
-        }
+        let wanted: Vec<&[u8]> = self.params.text("q").split_whitespace().map(str::as_bytes).collect();
+        let has = |text: &str, word: &[u8]| {
+            text.as_bytes().windows(word.len()).any(|some| some.eq_ignore_ascii_case(word))
+        };
+        move |texts| wanted.iter().all(|word| texts.iter().any(|text| has(text, word)))
     }
 
     fn search(&self, screen: &str, label: &str) -> Part {

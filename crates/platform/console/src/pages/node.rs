@@ -71,6 +71,8 @@ fn facts(node: &Node, disk: Option<&DiskFigures>) -> Part {
     facts.extend([
         ("Zone", Cell::new(&node.zone)),
         ("Pool", Cell::new(node.pool())),
+        ("Device", Cell::known(Some(&node.device).filter(|device| !device.is_empty()))),
+        ("Serial number", Cell::known(Some(&node.serial).filter(|serial| !serial.is_empty()))),
         ("Address", Cell::new(&node.data_address)),
         ("Version", version(&node.version)),
     ]);

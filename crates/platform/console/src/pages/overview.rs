@@ -1,39 +1,28 @@
-//! The first screen: what needs attention, what is being repaired, load, space, and the slowest volumes.
+//! The first screen: how much fits and which volumes there are, then what needs attention, and the load.
 
-use super::{Visit, activity, performance, problems, space, usage};
+use super::{Visit, activity, performance, problems, space, usage, volumes};
 use crate::source::Question;
-use crate::view::{Cell, Link, Page, Part, Section, Style};
+use crate::view::{Cell, Link, Page, Part, Section};
 use quoin_api::v1::{ClusterStatus, ManagerRole, NodeHealth};
 use quoin_diagnosis::states::{self, Mood};
 
 pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
     let source = visit.source;
-    let (slowest, room, events, over_time) = tokio::join!(
+    let (slowest, index, events, over_time) = tokio::join!(
         source.measure(Question::Slowest),
-        source.space(),
+        source.index(status),
         source.events(),
         usage::of_all(visit)
     );
-    let mut sections = Vec::from_iter(problems::of_cluster(status));
-    sections.extend(problems::notes(status));
-    sections.push(Section::new("", [figures(status)]));
+    let volumes = volumes::glance(visit, visit.last(&index, "The list of volumes"));
+    let mut sections = vec![space::glance(status).half(), volumes.half()];
+    sections.extend(problems::of_cluster(status));
+    sections.push(Section::new("", [figures(visit, status)]));
     sections.extend(
         activity::repairs(status)
             .map(|repairs| Section::new("Repairs", repairs).links([Link::new("Details", "activity")])),
     );
-    if status.verdict.as_ref().is_some_and(|verdict| verdict.volumes == 0) {
-        let create = visit.action("Create a volume", "create", &[]).map(|link| link.styled(Style::Primary));
-        let hint = "A volume is a disk whose copies are on different machines. On Kubernetes, each claim creates one.";
-        sections.push(Section::new("Your first volume", []).note(hint).links(create));
-    }
-    sections.push(over_time);
-    let promised =
-        visit.last(&room, "The promised space").map(|(quotas, _)| Part::text(space::promised(quotas)));
-    sections.push(
-        Section::new("Disk space", [space::bar(status)].into_iter().chain(promised))
-            .note("All copies are counted.")
-            .links([Link::new("Details", "space")]),
-    );
+    sections.extend(problems::notes(status));
     sections.push(
         Section::new("Slowest volumes", performance::slowest_volumes(slowest.fresh()))
             .note("In the last ten seconds.")
@@ -44,10 +33,11 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
         .map_or_else(Part::unknown, |events| activity::events(events.iter().rev().take(5)));
     sections
         .push(Section::new("Latest events", [events]).links([Link::new("All events", "activity")]).half());
+    sections.push(over_time);
     Page { sections, ..Page::new("Overview", "Overview") }
 }
 
-fn figures(status: &ClusterStatus) -> Part {
+fn figures(visit: &Visit<'_>, status: &ClusterStatus) -> Part {
     let share = |good: usize, all: usize, state: &str| {
         let mood = if all == 0 {
             Mood::Plain
@@ -72,14 +62,20 @@ fn figures(status: &ClusterStatus) -> Part {
     let expected: usize = status.machines.iter().map(|machine| machine.gateways.len()).sum();
     let running = || status.gateways.iter().filter(|gateway| !gateway.stopped);
     let gateways = running().filter(|gateway| states::gateway_state(gateway).0 == Mood::Good).count();
-    let members = || status.managers.iter().filter(|manager| manager.role() != ManagerRole::Waiting);
+    let managers = visit.current_managers().map_or_else(
+        || Cell::faint("unknown"),
+        |all| {
+            let members = || all.iter().filter(|manager| manager.role() != ManagerRole::Waiting);
+            share(members().filter(|manager| manager.reachable).count(), members().count(), "reachable")
+        },
+    );
+    // Only a leader hears from the others.
+    let if_current =
+        |cell: Cell| if visit.current_status().is_some() { cell } else { Cell::faint("unknown") };
     Part::Figures(vec![
         ("Volumes", volumes),
-        ("Storage nodes", share(well, status.nodes.len(), of_nodes)),
-        ("Gateways", share(gateways, running().count().max(expected), "online")),
-        (
-            "Managers",
-            share(members().filter(|manager| manager.reachable).count(), members().count(), "reachable"),
-        ),
+        ("Storage nodes", if_current(share(well, status.nodes.len(), of_nodes))),
+        ("Gateways", if_current(share(gateways, running().count().max(expected), "online"))),
+        ("Managers", managers),
     ])
 }

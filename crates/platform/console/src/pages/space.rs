@@ -1,31 +1,32 @@
 //! Where the space goes.
 
-use super::{FEW_ROWS, Visit, sentence, usage, volumes};
+use super::{FEW_ROWS, Visit, count, usage, volumes};
 use crate::http::link;
 use crate::source::{Index, Namespace, Sort};
-use crate::view::{Bar, Cell, Link, Page, Part, Section, Table};
-use quoin_api::v1::{Capacity, ClusterSpace, ClusterStatus, Pool, Quota, Quotas, VolumeSummary};
+use crate::view::{Bar, Cell, Link, Page, Part, Prose, Section, Table};
+use quoin_api::v1::{ClusterSpace, ClusterStatus, Pool, Quota, Quotas, VolumeSummary};
+use quoin_diagnosis::space::{full_in, is_full_soon, overcommitment};
+use quoin_diagnosis::states::Mood;
 use quoin_diagnosis::words::percent;
 use quoin_types::units::size::Size;
 
+/// The overview names no more pools.
+const GLANCE_POOLS: usize = 4;
+
 pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
-    let (room, index, over_time) =
+    let (quotas, index, over_time) =
         tokio::join!(visit.source.space(), visit.source.index(status), usage::of_space(visit));
-    let (room, index) = (visit.last(&room, "The promised space"), visit.last(&index, "The list of volumes"));
+    let (quotas, index) =
+        (visit.last(&quotas, "The promised space"), visit.last(&index, "The list of volumes"));
     let mut parts = vec![bar(status)];
-    if let Some((quotas, capacity)) = room {
-        // That capacity is the default pool's.
-        parts.extend((!volumes::has_pools(status)).then(|| Part::text(largest_volume(capacity))));
-        parts.push(Part::text(promised(quotas)));
+    for pool in &status.pools {
+        parts.extend([room(pool, status), Part::text(promised(pool, quotas))]);
     }
     let note = "All copies are counted. Reserved space is what storage nodes need for their own work, or what others \
                 have taken from a full filesystem.";
     let mut sections = vec![Section::new("Disk space", parts).note(note)];
     sections.extend(pools(&status.pools).into_iter().chain([over_time]));
-    let largest = match index {
-        Some(index) => largest(visit, status, index).await,
-        None => Part::unknown(),
-    };
+    let largest = index.map_or_else(Part::unknown, |index| largest(status, index));
     let all = Link::new("All volumes", link("volumes", &[("sort", "used")]));
     sections.push(
         Section::new("Largest volumes", [largest])
@@ -33,12 +34,12 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
             .links([all]),
     );
     sections.extend(index.and_then(|index| namespaces(visit, &index.namespaces)));
-    sections.extend(room.and_then(|(quotas, _)| quotas_section(visit, &quotas.quotas)));
+    sections.extend(quotas.and_then(|quotas| quotas_section(visit, &quotas.quotas)));
     Page { sections, ..Page::new("Space", "Space") }
 }
 
 /// What the disks hold. What is promised to volumes takes nothing from the free space until it is written.
-pub(super) fn bar(status: &ClusterStatus) -> Part {
+fn bar(status: &ClusterStatus) -> Part {
     let space = ClusterSpace::of(&status.nodes);
     if space == ClusterSpace::default() {
         return Part::empty("No storage node has reported its disk yet.");
@@ -70,48 +71,51 @@ fn pools(all: &[Pool]) -> Option<Section> {
     Some(Section::new("Pools", [table]).note("A volume can only use the disks of its own pool."))
 }
 
-fn largest_volume(capacity: &Capacity) -> String {
-    match capacity.bytes {
-        0 => sentence(&format!("There is no room for a new volume: {}", capacity.limit)),
-        bytes => {
-            format!(
-                "A new volume with the default number of copies could hold {}, if no other volume grows.",
-                Size(bytes)
-            )
-        }
-    }
+/// How much more fits, for the overview.
+pub(super) fn glance(status: &ClusterStatus) -> Section {
+    let parts = status.pools.iter().take(GLANCE_POOLS).map(|pool| room(pool, status)).chain([bar(status)]);
+    Section::new("Room", parts).links([Link::new("Details", "space")])
 }
 
-pub(super) fn promised(quotas: &Quotas) -> String {
-    let (promised, capacity) = (Size(quotas.provisioned_bytes), Size(quotas.capacity_bytes));
-    let limit = quotas
-        .overcommit_percent
-        .map(|percent| format!(" At most {percent} % of that may be promised."))
+fn room(pool: &Pool, status: &ClusterStatus) -> Part {
+    let subject = if volumes::pool_title(status).is_empty() {
+        "Volumes".to_owned()
+    } else {
+        format!("Pool {}", pool.name)
+    };
+    let Some(bytes) = pool.room_bytes else {
+        return Part::text(format!("{subject}: it is not known now how much more fits."));
+    };
+    let copies = count(pool.copies.into(), "copy", "copies");
+    let full = full_in(pool)
+        .filter(|_| bytes > 0)
+        .map(|time| format!(" That lasts for {time}."))
         .unwrap_or_default();
-    format!(
-        "Volumes take space only as they are written. If all were full, their copies would take {promised}. \
-         The disks hold {capacity}.{limit}"
-    )
+    let mood = if bytes == 0 || is_full_soon(pool) { Mood::Watch } else { Mood::Plain };
+    Part::Text(Prose::new(mood, format!("{subject} can hold {} more, with {copies}.{full}", Size(bytes))))
 }
 
-async fn largest(visit: &Visit<'_>, status: &ClusterStatus, index: &Index) -> Part {
+fn promised(pool: &Pool, quotas: Option<&Quotas>) -> String {
+    let limit = quotas.and_then(|quotas| quotas.overcommit_percent);
+    let limit = limit.map(|percent| format!(" At most {percent} % of the disks' capacity may be promised."));
+    format!("{}{}", overcommitment(pool), limit.unwrap_or_default())
+}
+
+fn largest(status: &ClusterStatus, index: &Index) -> Part {
     let shown = Vec::from_iter(index.sorted(Sort::Used).take(FEW_ROWS));
-    let ids = Vec::from_iter(shown.iter().map(|volume| volume.id));
-    let pools = volumes::PoolColumn::of(visit, status, &ids).await;
     let most = shown.first().and_then(|volume| volume.used_bytes).unwrap_or(0);
     let row = |volume: &VolumeSummary| {
-        let mut row = vec![
+        vec![
             volumes::name(volume),
             Cell::known(volume.used_bytes.map(Size))
                 .meter(volume.used_bytes.map(|bytes| percent(bytes, most))),
             Cell::known(volume.used_bytes.map(|_| Size(volume.snapshot_bytes))),
             Cell::new(Size(volume.size_bytes)),
             Cell::new(volume.copies),
-        ];
-        row.extend(pools.cell(volume));
-        row
+            Cell::new(&volume.pool),
+        ]
     };
-    let titles = ["Volume", "Used", "#Only for snapshots", "#Size", "#Copies", pools.title()];
+    let titles = ["Volume", "Used", "#Only for snapshots", "#Size", "#Copies", volumes::pool_title(status)];
     Table::new(&titles, shown.into_iter().map(row)).or("There are no volumes yet.")
 }
 

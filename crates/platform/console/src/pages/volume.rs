@@ -77,6 +77,7 @@ fn verdict(volume: &VolumeSummary) -> Prose {
             "It is not known whether enough of this volume's copies are good."
         }
         Condition::Degraded => "A copy is missing, behind or damaged, but any one machine can still fail.",
+        _ if volume.importing => "This volume is being imported. Clients can open it after the final pass.",
         Condition::Creating => "This volume is being created.",
         Condition::Unprotected => {
             "This volume's data has too few copies to survive the failure of a machine."

@@ -1,19 +1,22 @@
 //! The list of volumes. The index decides which are shown, and those are fetched afresh.
 
-use super::{ROWS_MAX, Visit, condition, performance, to};
-use crate::cache::Known;
+use super::{ROWS_MAX, Visit, condition, performance, to, when};
 use crate::http::link;
 use crate::source::{Index, Question, Sort};
 use crate::view::{Cell, Link, Page, Part, Section, Style, Table};
 use quoin_api::v1::{ClusterStatus, Condition, Measurements, VolumeSummary};
 use quoin_types::units::size::Size;
-use std::collections::BTreeMap;
 
-const SORTS: [(&str, &str, Sort); 4] = [
+/// So many fit on the first screen of a phone.
+const GLANCE_ROWS: usize = 4;
+const BY_LOAD: &str = "load";
+const SORTS: [(&str, &str, Sort); 6] = [
     ("", "Problems first", Sort::Condition),
     ("name", "By name", Sort::Name),
     ("size", "By size", Sort::Size),
     ("used", "By space used", Sort::Used),
+    (BY_LOAD, "By load", Sort::Name),
+    ("backup", "By last backup", Sort::LastBackup),
 ];
 
 pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
@@ -32,20 +35,34 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
 async fn list(visit: &Visit<'_>, status: &ClusterStatus, index: &Index) -> Section {
     let chosen = SORTS.into_iter().find(|sort| sort.0 == visit.params.text("sort")).unwrap_or(SORTS[0]);
     let finds = visit.finds();
-    let found = index
-        .sorted(chosen.2)
-        .filter(|volume| finds(&[&volume.name, &volume.claim, &volume.namespace, &volume.gateway]));
-    let found: Vec<u64> = found.map(|volume| volume.id).collect();
+    let is_found = |volume: &&VolumeSummary| {
+        let labels = volume.labels.iter().flat_map(|(key, value)| [key, "=", value, " "]);
+        // Putting the texts together takes time, so that is left out when nothing is searched for.
+        finds(&[])
+            || finds(&[
+                &volume.name,
+                &title(volume),
+                &volume.namespace,
+                &volume.gateway,
+                &String::from_iter(labels),
+            ])
+    };
+    let mut found: Vec<u64> = index.sorted(chosen.2).filter(is_found).map(|volume| volume.id).collect();
+    if chosen.0 == BY_LOAD {
+        let busiest = visit.source.measure(Question::Busiest).await;
+        let busiest = visit.last(&busiest, "The load of the volumes").map_or(&[][..], |all| &all.volumes);
+        found.sort_by_cached_key(|id| busiest.iter().position(|one| one.volume == *id).unwrap_or(usize::MAX));
+    }
     let (ids, pager) = visit.paged("volumes", "page", &found, ROWS_MAX);
-    let mut parts = vec![visit.search("volumes", "Name, claim, namespace or gateway")];
+    let mut parts = vec![visit.search("volumes", "Name, claim, label or gateway")];
     parts.push(if ids.is_empty() {
         Part::empty("No volume matches.")
     } else {
         table(visit, status, ids).await
     });
     parts.extend(pager);
-    let sorts = SORTS.map(|(key, text, sort)| {
-        Link::new(text, visit.params.link("volumes", &["q"], ("sort", key))).current_if(sort == chosen.2)
+    let sorts = SORTS.map(|(key, text, _)| {
+        Link::new(text, visit.params.link("volumes", &["q"], ("sort", key))).current_if(key == chosen.0)
     });
     Section::new("All volumes", parts)
         .note("Used space counts all copies and snapshots. Rates cover the last ten seconds.")
@@ -54,50 +71,39 @@ async fn list(visit: &Visit<'_>, status: &ClusterStatus, index: &Index) -> Secti
 
 /// `ids` must not be empty.
 async fn table(visit: &Visit<'_>, status: &ClusterStatus, ids: &[u64]) -> Part {
-    let (summaries, measured, pools) = tokio::join!(
+    let (summaries, measured) = tokio::join!(
         visit.source.summaries(ids.to_vec()),
-        visit.source.measure(Question::Volumes(ids.to_vec())),
-        PoolColumn::of(visit, status, ids)
+        visit.source.measure(Question::Volumes(ids.to_vec()))
     );
     let Some(summaries) = visit.last(&summaries, "The state of these volumes") else {
         return Part::unknown();
     };
+    let pool = pool_title(status);
     let rows = ids
         .iter()
         .filter_map(|id| summaries.iter().find(|volume| volume.id == *id))
-        .map(|volume| row(volume, measured.fresh(), &pools));
-    let titles =
-        ["Volume", "State", "#Copies", "#Size", "#Used", pools.title(), "Gateway", "#Requests/s", "#Latency"];
+        .map(|volume| row(volume, measured.fresh(), !pool.is_empty()));
+    let titles = [
+        "Volume",
+        "State",
+        "#Copies",
+        "#Size",
+        "#Used",
+        pool,
+        "Last backup",
+        "Gateway",
+        "#Requests/s",
+        "#Latency",
+    ];
     Table::new(&titles, rows).or("No volume matches.")
 }
 
-pub(super) fn has_pools(status: &ClusterStatus) -> bool {
-    status.pools.iter().any(|pool| pool.name != quoin_api::pools::DEFAULT)
+/// Only a cluster with pools has a column for them. A table leaves out a column with an empty title.
+pub(super) fn pool_title(status: &ClusterStatus) -> &'static str {
+    if status.pools.iter().any(|pool| pool.name != quoin_api::pools::DEFAULT) { "Pool" } else { "" }
 }
 
-/// The column with the volumes' pools, which only a cluster with pools has.
-pub(super) struct PoolColumn(Option<Known<BTreeMap<u64, String>>>);
-
-impl PoolColumn {
-    pub(super) async fn of(visit: &Visit<'_>, status: &ClusterStatus, ids: &[u64]) -> Self {
-        Self(if has_pools(status) {
-            Some(visit.source.pools(ids.iter().copied().collect()).await)
-        } else {
-            None
-        })
-    }
-
-    /// A table leaves out a column with an empty title.
-    pub(super) fn title(&self) -> &'static str {
-        if self.0.is_some() { "Pool" } else { "" }
-    }
-
-    pub(super) fn cell(&self, volume: &VolumeSummary) -> Option<Cell> {
-        self.0.as_ref().map(|known| Cell::known(known.fresh().and_then(|pools| pools.get(&volume.id))))
-    }
-}
-
-fn row(volume: &VolumeSummary, measured: Option<&Measurements>, pools: &PoolColumn) -> Vec<Cell> {
+fn row(volume: &VolumeSummary, measured: Option<&Measurements>, has_pools: bool) -> Vec<Cell> {
     let mut row = vec![
         name(volume),
         state(volume),
@@ -105,7 +111,8 @@ fn row(volume: &VolumeSummary, measured: Option<&Measurements>, pools: &PoolColu
         Cell::new(Size(volume.size_bytes)),
         Cell::known(volume.used_bytes.map(Size)),
     ];
-    row.extend(pools.cell(volume));
+    row.extend(has_pools.then(|| Cell::new(&volume.pool)));
+    row.push(last_backup(volume));
     if volume.gateway.is_empty() {
         row.extend([Cell::faint("no clients"), Cell::new("-"), Cell::new("-")]);
     } else {
@@ -115,6 +122,30 @@ fn row(volume: &VolumeSummary, measured: Option<&Measurements>, pools: &PoolColu
         ));
     }
     row
+}
+
+fn last_backup(volume: &VolumeSummary) -> Cell {
+    match volume.backed_up_unix_ms {
+        0 => Cell::faint("never"),
+        unix_ms => when(unix_ms).note(""),
+    }
+}
+
+/// The first few volumes, for the overview.
+pub(super) fn glance(visit: &Visit<'_>, index: Option<&Index>) -> Section {
+    let Some(index) = index else { return Section::new("Volumes", [Part::unknown()]) };
+    let row = |volume: &VolumeSummary| {
+        vec![name(volume).note(""), state(volume), Cell::new(Size(volume.size_bytes))]
+    };
+    let table =
+        Table::new(&["Volume", "State", "#Size"], index.sorted(Sort::Condition).take(GLANCE_ROWS).map(row));
+    if table.rows.is_empty() {
+        let create = visit.action("Create a volume", "create", &[]).map(|link| link.styled(Style::Primary));
+        let hint = "A volume is a disk whose copies are on different machines. On Kubernetes, each claim creates one.";
+        return Section::new("Your first volume", []).note(hint).links(create);
+    }
+    let all = Link::new(format!("Show all {}", index.volumes.len()), "volumes");
+    Section::new("Volumes", [Part::Compact(table)]).links((index.volumes.len() > GLANCE_ROWS).then_some(all))
 }
 
 /// People know a claim by its own name.
@@ -142,6 +173,8 @@ pub(super) fn named(name: &str) -> Cell {
 pub(super) fn state(volume: &VolumeSummary) -> Cell {
     Cell::state(condition(volume.condition())).note(if volume.retained {
         "deleted, but kept for its snapshots"
+    } else if volume.importing {
+        "importing"
     } else {
         ""
     })

@@ -111,6 +111,8 @@ pub(crate) enum Part {
     Figures(Vec<(&'static str, Cell)>),
     Facts(Vec<(&'static str, Cell)>),
     Table(Table),
+    /// A table that is narrow enough to stay one on a phone.
+    Compact(Table),
     Bar(Bar),
     Charts(Vec<Chart>),
     /// Which rows are shown, and the links to the others.
