@@ -14,7 +14,7 @@ mod warning;
 use super::attach::GatewayFlag;
 use super::backup::drill::command;
 use super::volume::create::SettingFlags;
-use super::wait::wait_until;
+use super::wait::{Progress, wait_until};
 use crate::client::Client;
 use crate::common_args::ClientArgs;
 use crate::failure::Failure;
@@ -34,7 +34,8 @@ const MIB: u64 = 1 << 20;
 const IOPS_DEFAULT: u32 = 1000;
 /// With fewer, a short step might see no request.
 const IOPS_MIN: u32 = 100;
-const SETTLE_MAX: Duration = Duration::from_secs(15);
+/// How long a drill waits for a cluster whose storage nodes are all online, but whose repairs do not advance.
+const SETTLE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 #[command(
@@ -186,13 +187,22 @@ impl Context<'_> {
     }
 }
 
-/// A storage node that was just added or started needs a few heartbeats until the cluster counts as healthy.
+/// Waits while the cluster heals. A storage node that was just started needs a few heartbeats, and has to catch up.
 async fn settled_status(client: &Client) -> Result<v1::ClusterStatus, Failure> {
-    let end = Instant::now() + SETTLE_MAX;
+    let (mut end, mut last, mut is_announced) = (Instant::now() + SETTLE_MAX, (0, 0), client.is_json());
+    let mut bar = Progress::new(client.output, "{bar:30} {percent:>3} %, {elapsed}");
     wait_until(async || {
         let status = volumes::status(client).await?;
-        let is_settling =
-            !status.healthy && status.nodes.iter().all(|node| node.health() == v1::NodeHealth::Online);
+        let v1::Repairs { copies, done_bytes, total_bytes, .. } = status.repairs.clone().unwrap_or_default();
+        let are_online = status.nodes.iter().all(|node| node.health() == v1::NodeHealth::Online);
+        let is_settling = !status.healthy && are_online;
+        if is_settling && copies > 0 && std::mem::replace(&mut last, (copies, done_bytes)) != last {
+            end = Instant::now() + SETTLE_MAX;
+            if !std::mem::replace(&mut is_announced, true) {
+                eprintln!("waiting until the copies that are behind have caught up");
+            }
+            bar.show(done_bytes, total_bytes.max(1), String::new());
+        }
         Ok((!is_settling || Instant::now() >= end).then_some(status))
     })
     .await
