@@ -58,7 +58,7 @@ pub fn run() -> ExitCode {
         Err(error) if status_check::is_meant_by(&cli::program(), &words) => {
             return status_check::refuse(&error.into(), as_json);
         }
-        Err(error) => Err(Failure::from(error)),
+        Err(error) => Err(cli::refusal(&cli::program(), &words, error)),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

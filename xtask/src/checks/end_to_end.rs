@@ -18,6 +18,8 @@ const ORDINARY: &[&str] = &[
     "io_limits::nbd_and_iscsi_share_one_limit_which_can_be_removed_while_they_wait",
     "shared_volumes::clients_of_two_gateways_see_one_encrypted_disk_and_a_fence_stops_only_one_of_them",
     "placement::a_volume_moves_to_another_pool_under_load_with_its_snapshot",
+    "import::a_file_is_copied_while_in_use_and_only_the_final_pass_admits_clients_and_ends_all_imports",
+    "disk_export::volumes_snapshots_and_encrypted_clones_come_out_of_killed_disks_which_stay_unchanged",
     // Failures.
     "crashes::kill_9_of_any_storage_node_causes_no_error_and_nobody_waits_for_its_return",
     "crashes::kill_9_of_the_leading_manager_causes_no_error_and_another_leads",

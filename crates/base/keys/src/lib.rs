@@ -62,12 +62,9 @@ impl KeyStore {
         quoin_os::resources::forbid_core_dumps();
         let found =
             tokio::time::timeout(FETCH_MAX, self.find(name)).await.unwrap_or(Err(Cause::Slow(FETCH_MAX)));
-        let parsed = found.and_then(|(bytes, origin)| {
-            let text = quoin_input::text(&bytes).ok().filter(|text| text.len() < TEXT_BYTES_MAX);
-            match text.and_then(|text| WrappingKey::parse(text.as_bytes())) {
-                Some(key) => Ok((key, origin)),
-                None => Err(Cause::Malformed(origin)),
-            }
+        let parsed = found.and_then(|(bytes, origin)| match parse(&bytes) {
+            Some(key) => Ok((key, origin)),
+            None => Err(Cause::Malformed(origin)),
         });
         parsed.map_err(|cause| KeyError::new(name, cause))
     }
@@ -86,6 +83,20 @@ impl KeyStore {
         let program = self.command.clone().ok_or(Cause::NoStore)?;
         Ok((run(&program, name).await?, program))
     }
+}
+
+/// Whether a file has a key, and nothing else.
+///
+/// # Errors
+/// It cannot be read.
+pub fn is_key_file(path: &Path) -> io::Result<bool> {
+    quoin_os::resources::forbid_core_dumps();
+    Ok(parse(&quoin_input::read(path, quoin_input::TEXT_BYTES_MAX)?).is_some())
+}
+
+fn parse(bytes: &[u8]) -> Option<WrappingKey> {
+    let text = quoin_input::text(bytes).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
+    WrappingKey::parse(text.as_bytes())
 }
 
 fn empty_text() -> Text {

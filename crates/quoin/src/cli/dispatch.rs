@@ -2,9 +2,9 @@
 
 use super::{Cli, Command, program};
 use crate::command::{
-    alerts, attach, backup, cluster, completions, console, csi, dev, disk, dismiss, drill, events, gateway,
-    identity, install, key, login, man_pages, manager, mover, node, policy, quota, run_role, shutdown,
-    snapshot, standby, status, support_bundle, token, top, volume,
+    alerts, attach, backup, cluster, completions, console, csi, dev, df, disk, dismiss, drill, events,
+    gateway, identity, install, key, login, man_pages, manager, mover, node, policy, quota, run_role,
+    shutdown, snapshot, standby, status, support_bundle, token, top, volume,
 };
 use crate::failure::Failure;
 use crate::roles;
@@ -34,6 +34,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Token(args) => token::run(args),
         Command::Login(args) => block_on(login::run(args)),
         Command::Status(args) => block_on(status::run(args)),
+        Command::Df(args) => df::run(&args),
         Command::Alerts(args) => block_on(alerts::run(args)),
         Command::Dismiss(args) => dismiss::run(args),
         Command::Top(args) => block_on(top::run(args)),

@@ -4,7 +4,7 @@ use clap::Command;
 
 /// Every command that is not hidden, in the order of the page.
 pub(super) const GROUPS: [(&str, &[&str]); 9] = [
-    ("See how the cluster is doing", &["status", "events", "top", "console", "alerts", "dismiss"]),
+    ("See how the cluster is doing", &["status", "df", "events", "top", "console", "alerts", "dismiss"]),
     ("Set up a cluster", &["dev", "init", "join", "disk"]),
     ("Manage volumes", &["volume", "snapshot", "policy", "quota"]),
     ("Use volumes on this machine", &["mount", "umount", "attach", "detach", "devices"]),

@@ -3,12 +3,14 @@
 
 mod dispatch;
 mod examples;
+mod guesses;
 mod help;
 mod spelling;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use dispatch::run;
+pub(crate) use guesses::refusal;
 
 use crate::command;
 use crate::common_args::WithClient;
@@ -59,7 +61,7 @@ pub(crate) enum Command {
     Join(command::install::join::JoinArgs),
     /// Take a machine out of the cluster, after moving its copies away
     Leave(command::install::leave::LeaveArgs),
-    /// Create, list, show, resize, move and delete volumes
+    /// Create, import, list, show, resize, move and delete volumes
     Volume(WithClient<command::volume::Command>),
     /// Create, list and delete snapshots of volumes
     Snapshot(WithClient<command::snapshot::Command>),
@@ -89,6 +91,8 @@ pub(crate) enum Command {
     Login(command::login::LoginArgs),
     /// Show the health of the cluster and of every copy of every volume
     Status(command::status::StatusArgs),
+    /// Show how much more fits, when the disks will be full, and what takes the space
+    Df(command::df::DfArgs),
     /// Send alerts by mail or through a command of yours, or test that
     Alerts(WithClient<command::alerts::Command>),
     /// Hide a note or a warning from the status, if you have decided to live with it
@@ -101,7 +105,7 @@ pub(crate) enum Command {
     Console(command::console::ConsoleArgs),
     /// Collect what is needed to ask for help, without keys or the data of volumes
     SupportBundle(command::support_bundle::BundleArgs),
-    /// Add, replace or remove a disk, or examine one that is not in use
+    /// Add, replace or remove a disk, or examine or export one that is not in use
     Disk(WithClient<command::disk::Command>),
     #[command(flatten)]
     Attach(command::attach::Command),

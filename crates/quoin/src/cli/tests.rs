@@ -1,8 +1,9 @@
 //! The rules that all commands share.
 
 use super::examples::{self, Example};
+use super::guesses::GUESSES;
 use super::help::GROUPS;
-use super::{Cli, parse, program};
+use super::{Cli, parse, program, refusal};
 use clap::{Command, CommandFactory};
 use std::ffi::OsString;
 
@@ -162,11 +163,38 @@ fn a_snapshot_is_named_in_one_word_or_in_two() {
     assert_same("snapshot create db --no-wait monday", "snapshot create db@monday --no-wait");
 }
 
+#[test]
+fn a_natural_guess_gets_the_command_that_does_it() {
+    let tip = |line: &str| {
+        let words: Vec<OsString> = format!("quoin {line}").split(' ').map(OsString::from).collect();
+        let error = parse(&mut program(), &words).unwrap_err();
+        Some(refusal(&program(), &words, error).hint?.split('`').nth(1)?.to_owned())
+    };
+    for (guess, meant) in [
+        ("volume clone db copy", "volume create NEW --from"),
+        ("--output json volume ls", "volume list"),
+        ("snapshot rollback db@monday", "volume rollback"),
+        ("snapshot restore db monday", "volume rollback"),
+        ("pool list", "df"),
+        ("disk list", "df"),
+        ("health", "status"),
+        ("version", "--version"),
+    ] {
+        assert!(tip(guess).is_some_and(|tip| tip.starts_with(&format!("quoin {meant}"))), "{guess}");
+    }
+    assert_eq!([tip("node rm node-1"), tip("volume lisst"), tip("volume list --bad")], [None, None, None]);
+    for guess in GUESSES.iter().flat_map(|(guesses, _)| *guesses) {
+        let meant = tip(&guess.replace('*', "volume")).unwrap_or_else(|| panic!("no tip for {guess}"));
+        let said = read(&meant).err().unwrap_or_default();
+        assert!(!said.starts_with("error") || said.contains("required arguments"), "{meant}: {said}");
+    }
+}
+
 /// A new command fails this until it is in the manual's table with its guard, or is listed here.
 #[test]
 fn every_command_is_harmless_or_in_the_table_of_what_destroys_data() {
     const MANUAL: &str = include_str!("../../../../docs/reference/destruction.md");
-    const HARMLESS: &str = "status, events, top, console login, alerts test, alerts run, dismiss alerts, dismiss backups, \
+    const HARMLESS: &str = "status, df, events, top, console login, alerts test, alerts run, dismiss alerts, dismiss backups, \
         backup setup, policy run, dev start, dev stop, dev kill, init, \
         join, disk check, disk dump, disk inventory, volume create, volume list, volume show, volume why-slow, volume verify, \
         volume undelete, volume resize, volume rename, volume flatten, volume demote, volume limit, volume rewrap, \

@@ -1,7 +1,9 @@
 //! `quoin key`. It works on files, and needs no cluster.
 
+use super::repeat::{RepeatFlag, with_changed};
 use crate::common_args::WithClient;
 use crate::failure::Failure;
+use crate::runtime::block_on;
 use crate::view::Report;
 use clap::Subcommand;
 use std::io::ErrorKind;
@@ -14,12 +16,30 @@ pub(crate) enum Command {
         /// The file to create
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
+        #[command(flatten)]
+        repeat: RepeatFlag,
     },
 }
 
 pub(crate) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
     match command {
-        Command::Generate { to } => generate(&to)?.print(client.output),
+        Command::Generate { to, repeat } => block_on(async {
+            let (report, is_new) = repeat.find_or_create(async || find(&to), async { generate(&to) }).await?;
+            with_changed(report, is_new).print(client.output)
+        }),
+    }
+}
+
+fn find(path: &Path) -> Result<Option<Report>, Failure> {
+    let file = path.display().to_string();
+    match quoin_keys::is_key_file(path) {
+        Ok(true) => {
+            Ok(Some(Report::new(format!("{file} already has a key\n"), serde_json::json!({ "file": file }))))
+        }
+        Ok(false) => Err(Failure::failed(format!("{file} already exists, but is not a key file"))
+            .hint("a key file has 64 hexadecimal digits and nothing else")),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Failure::io(format_args!("read {file}"), &error)),
     }
 }
 

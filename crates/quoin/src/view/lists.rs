@@ -131,6 +131,7 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
     let has_shared = volumes.iter().any(|volume| volume.shared);
     let has_pools = volumes.iter().any(|volume| volume.pool() != quoin_api::pools::DEFAULT);
     let has_retained = volumes.iter().any(|volume| volume.retained);
+    let has_claims = volumes.iter().any(|volume| words::claim(&volume.labels).is_some());
     let row = |volume: &v1::Volume| {
         let mut row = vec![
             volume.id.to_string(),
@@ -142,7 +143,9 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
             volume.durability().or_default().to_string(),
             volume_state(volume, paint),
             attachment(volume, paint),
+            words::time(volume.backed_up_unix_ms).unwrap_or_else(|| "never".to_owned()),
         ];
+        row.extend(has_claims.then(|| reported(&words::claim(&volume.labels).unwrap_or_default())));
         row.extend(has_pools.then(|| volume.pool().to_owned()));
         row.extend(has_shared.then(|| match volume.shared {
             true => words::count(volume.publications.len(), "gateway", "gateways"),
@@ -154,8 +157,19 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
         );
         row
     };
-    let mut heading =
-        vec!["ID", "NAME", "SIZE", "COPIES", "USED", "BY SNAPSHOTS", "DURABILITY", "STATE", "ATTACHED TO"];
+    let mut heading = vec![
+        "ID",
+        "NAME",
+        "SIZE",
+        "COPIES",
+        "USED",
+        "BY SNAPSHOTS",
+        "DURABILITY",
+        "STATE",
+        "ATTACHED TO",
+        "LAST BACKUP",
+    ];
+    heading.extend(has_claims.then_some("CLAIM"));
     heading.extend(has_pools.then_some("POOL"));
     heading.extend(has_shared.then_some("SHARED BY"));
     heading.extend(with_labels.then_some("LABELS"));
@@ -164,8 +178,13 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
     table(&heading, volumes.iter().map(row).collect(), indent, empty)
 }
 
+/// A text that a machine or a user has chosen, which must not control the terminal.
+pub(crate) fn reported(text: &str) -> String {
+    if text.is_empty() { "-".to_owned() } else { text.escape_debug().to_string() }
+}
+
 /// A figure that storage nodes may not have reported yet.
-fn known(bytes: Option<u64>) -> String {
+pub(super) fn known(bytes: Option<u64>) -> String {
     bytes.map_or_else(|| "unknown".to_owned(), |bytes| Size(bytes).to_string())
 }
 
@@ -194,8 +213,6 @@ pub(crate) fn clients(clients: &[v1::Client], indent: usize) -> String {
 /// A table of gateways.
 pub(crate) fn gateways(gateways: &[v1::Gateway], paint: Paint, indent: usize) -> String {
     let has_iscsi = gateways.iter().any(|gateway| !gateway.iscsi_addresses.is_empty());
-    let reported =
-        |text: &str| if text.is_empty() { "-".to_owned() } else { text.escape_debug().to_string() };
     let row = |gateway: &v1::Gateway| {
         let has_reported = words::has_reported(gateway);
         let (mood, state) = words::gateway_state(gateway);

@@ -14,6 +14,7 @@ pub(crate) mod lists;
 pub(crate) mod paint;
 pub(crate) mod performance;
 pub(crate) mod placement;
+pub(crate) mod space;
 pub(crate) mod status;
 pub(crate) mod table;
 

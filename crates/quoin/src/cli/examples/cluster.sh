@@ -10,6 +10,9 @@ quoin status --without node-1
 # Create a volume with three copies
 quoin volume create db --size 10GiB
 
+# In a script that may run again, create it unless it is there
+quoin volume create db --size 10GiB --if-not-exists
+
 # Create one with a single copy, and with a label
 quoin volume create scratch --size 1GiB --copies 1 --label team=web
 
@@ -45,6 +48,12 @@ quoin snapshot list db
 
 # Copy a snapshot into a raw image
 quoin snapshot export wal@tuesday --to wal.raw
+
+# Copy a raw image, or a device that is in use, into a new volume
+quoin volume import wal.raw moved
+
+# Copy what has changed since, and let clients open the volume
+quoin volume import wal.raw moved --final
 
 # Create a clone of a snapshot
 quoin volume create trial --from db@monday
@@ -117,6 +126,9 @@ quoin quota set team/ 10TiB
 
 # Explain the latency of the last ten minutes
 quoin volume why-slow db --last 10m
+
+# See how much more fits, and what takes the space
+quoin df
 
 # Show the slowest volumes
 quoin top --sort latency --once

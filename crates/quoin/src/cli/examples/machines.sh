@@ -25,6 +25,9 @@ quoin join --witness
 # Format an empty device, and store copies on it
 quoin disk add /dev/sdb
 
+# List the volumes on the disk of a stopped storage node
+quoin disk export /mnt/old-disk
+
 # Keep a hard disk for the volumes that ask for its pool
 quoin disk add /dev/sdc --pool hdd
 

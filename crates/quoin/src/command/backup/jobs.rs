@@ -4,8 +4,8 @@ use crate::client::{Client, Cluster};
 use crate::command::wait::{Deadline, Progress, wait_until};
 use crate::failure::{Failure, Kind};
 use crate::units::size::Size;
-use crate::view::Report;
 use crate::view::table::table;
+use crate::view::{Report, words};
 use clap::Args;
 use quoin_api::v1::backup_task::Kind as Task;
 use quoin_api::v1::{
@@ -122,14 +122,8 @@ impl Job {
         }
         notes.retain(|note| !note.is_empty());
         let (id, repository) = (self.job.id.to_string(), self.job.repository.clone());
-        vec![
-            id,
-            self.task().0.to_owned(),
-            self.backup(),
-            repository,
-            self.state().to_owned(),
-            notes.join("; "),
-        ]
+        let state = if words::is_failing(&self.job) { "failing" } else { self.state() };
+        vec![id, self.task().0.to_owned(), self.backup(), repository, state.to_owned(), notes.join("; ")]
     }
 
     /// Managers whose state was rebuilt may have given its number to another job. The snapshot does not count, because

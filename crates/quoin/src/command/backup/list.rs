@@ -3,13 +3,14 @@
 use super::lookup::warn_of;
 use super::{RepositoryArgs, movers};
 use crate::client::Client;
+use crate::command::volume::lookup;
 use crate::command::wait::Progress;
 use crate::common_args::ClientArgs;
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
 use crate::view::table::table;
-use crate::view::{Report, words};
+use crate::view::{Report, lists, words};
 use clap::Args;
 use quoin_backup::{Backup, Pin, PinId, Series};
 use quoin_mover::Listed;
@@ -18,7 +19,8 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Only list the backups of volumes that have had this name
+    /// Only list the backups of volumes that have this name or have had it, or one backup
+    #[arg(value_name = "VOLUME[@BACKUP]")]
     volume: Option<String>,
     /// Only list this series
     #[arg(long, value_name = "ID")]
@@ -38,16 +40,33 @@ pub(crate) struct ListArgs {
 async fn read(args: ListArgs, client: &ClientArgs) -> Result<Vec<Listed>, Failure> {
     let ListArgs { volume, series, repository, config, wait } = args;
     let Some(config) = config else {
-        let client = Client::new(client)?;
-        return Ok(movers::list(&client, repository.as_deref(), series, volume.as_deref()).await?.1);
+        let (client, repository) = (&Client::new(client)?, repository.as_deref());
+        let (_, mut listed) = movers::list(client, repository, series, volume.as_deref()).await?;
+        // A volume that was renamed may have no backup under its present name yet.
+        if let Some(name) = volume.filter(|_| series.is_none())
+            && let Some(own) =
+                lookup::find(client, &name).await?.and_then(|it| Series::from_ids(&it.cluster_id, it.id))
+            && listed.iter().all(|one| one.series != own)
+        {
+            listed.extend(movers::list(client, repository, Some(own), None).await?.1);
+        }
+        return Ok(listed);
     };
     let repository = RepositoryArgs { config, repository, wait }.open().await?;
     let reading = quoin_mover::list(&repository, series, volume.as_deref());
     Ok(Progress::spinner(client.output).during("reading the list of backups".to_owned(), reading).await?)
 }
 
-pub(super) async fn run(args: ListArgs, client: &ClientArgs) -> Result<Report, Failure> {
-    let listed = read(args, client).await?;
+pub(super) async fn run(mut args: ListArgs, client: &ClientArgs) -> Result<Report, Failure> {
+    let given = args.volume.clone().unwrap_or_default();
+    let name = given.split_once('@').map(|(volume, name)| {
+        args.volume = Some(volume.to_owned());
+        name
+    });
+    let mut listed = read(args, client).await?;
+    for backups in listed.iter_mut().flat_map(|one| [&mut one.backups, &mut one.unconfirmed]) {
+        backups.retain(|backup| name.is_none_or(|name| backup.about.name == name));
+    }
     listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
     for object in listed.iter().filter_map(|one| one.stray_pin.as_ref()) {
         eprintln!(
@@ -64,12 +83,15 @@ pub(super) async fn run(args: ListArgs, client: &ClientArgs) -> Result<Report, F
     backups
         .sort_by_key(|(series, backup)| (&backup.about.volume.name, *series, backup.about.created_unix_ms));
 
-    let heading = ["VOLUME", "BACKUP", "CREATED", "SIZE", "DATA", "UPLOADED", "STATE", "KEY", "SERIES"];
+    let has_claims = backups.iter().any(|(_, backup)| words::claim(&backup.about.volume.labels).is_some());
+    let mut heading =
+        vec!["VOLUME", "BACKUP", "CREATED", "SIZE", "DATA", "UPLOADED", "STATE", "KEY", "SERIES"];
+    heading.extend(has_claims.then_some("CLAIM"));
     let unconfirmed: Vec<(Series, &Backup)> =
         listed.iter().flat_map(|one| one.unconfirmed.iter().map(|backup| (one.series, backup))).collect();
     let rows = backups.iter().map(|&(series, backup)| row(series, backup, state(backup)));
     let rows = rows.chain(unconfirmed.iter().map(|&(series, backup)| row(series, backup, "unconfirmed")));
-    let mut text = table(&heading, rows.collect(), 0, "no backups");
+    let mut text = table(&heading, rows.map(|row| row[..heading.len()].to_vec()).collect(), 0, "no backups");
     if !pins.is_empty() {
         text += &format!(
             "\n{}",
@@ -115,6 +137,7 @@ fn row(series: Series, backup: &Backup, state: &str) -> Vec<String> {
     row.push(state.to_owned());
     row.push(key_name(backup).unwrap_or_else(|| "-".to_owned()));
     row.push(series.to_string());
+    row.push(lists::reported(&words::claim(&about.volume.labels).unwrap_or_default()));
     row
 }
 
@@ -132,6 +155,7 @@ fn shape(&(series, backup): &(Series, &Backup)) -> Value {
         "damaged": backup.is_damaged,
         "final": about.is_final,
         "policy": about.policy,
+        "claim": words::claim(&about.volume.labels),
         "labels": about.volume.labels,
         "key": key_name(backup),
     })

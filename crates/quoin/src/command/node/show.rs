@@ -85,6 +85,8 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         ("data address", node.data_address.clone()),
         ("admin address", node.admin_address.clone()),
         ("disk", hex::encode(&node.disk)),
+        ("device", lists::reported(&node.device)),
+        ("serial", lists::reported(&node.serial)),
         ("used", space(node)),
         ("copies", copies(node)),
         ("damage", damage(node)),

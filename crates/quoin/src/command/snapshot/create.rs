@@ -3,6 +3,7 @@
 use super::group;
 use super::names::Names;
 use crate::client::{Client, Cluster};
+use crate::command::repeat::{RepeatFlag, with_changed};
 use crate::command::volume::lookup;
 use crate::command::wait::wait_until;
 use crate::failure::Failure;
@@ -23,16 +24,21 @@ pub(crate) struct CreateArgs {
     /// Return as soon as the snapshot is started, without waiting until it is ready
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    repeat: RepeatFlag,
 }
 
 pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
     let Names { volumes, name } = args.names;
     let [volume] = volumes.as_slice() else {
-        return group::create(client, volumes, name, (!args.no_wait).then_some(args.wait.0)).await;
+        return group::create(client, volumes, name, (!args.no_wait).then_some(args.wait.0), args.repeat)
+            .await;
     };
     let start = Instant::now();
     let request = CreateSnapshotRequest { volume: volume.clone(), name: name.clone(), no_wait: args.no_wait };
-    let mut snapshot = lookup::ask_about(client, volume, Cluster::create_snapshot, request).await?;
+    let create = lookup::ask_about(client, volume, Cluster::create_snapshot, request);
+    let (mut snapshot, is_new) =
+        args.repeat.find_or_create(async || find(client, volume, &name).await, create).await?;
     if !args.no_wait && snapshot.state() != SnapshotState::Ready {
         let started = snapshot;
         snapshot = wait_until(async || match refresh(client, volume, &started).await? {
@@ -43,8 +49,22 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
         .await?;
     }
     let verb = if args.no_wait { "taking" } else { "took" };
-    let text = format!("{verb} snapshot {} of {volume}\n{}", snapshot.name, about_freeze(volume, &snapshot));
-    Ok(Report::new(text, json::Snapshot::of(volume, &snapshot)))
+    let text = match is_new {
+        true => format!("{verb} snapshot {name} of {volume}\n{}", about_freeze(volume, &snapshot)),
+        false => format!("snapshot {name} of {volume} already exists\n"),
+    };
+    Ok(with_changed(Report::new(text, json::Snapshot::of(volume, &snapshot)), is_new))
+}
+
+/// The snapshot with this name, if there is one. It must be usable.
+pub(super) async fn find(client: &Client, volume: &str, name: &str) -> Result<Option<Snapshot>, Failure> {
+    match lookup::get(client, volume).await?.snapshots.into_iter().find(|one| one.name == name && !one.hidden)
+    {
+        Some(found) if found.incomplete => Err(Failure::failed(format!(
+            "snapshot {name} of {volume} already exists, but its source is lost"
+        ))),
+        found => Ok(found),
+    }
 }
 
 /// A line about the snapshot's filesystem, if freezing it was tried.

@@ -1,7 +1,8 @@
 //! `quoin snapshot create` and `delete` for several volumes at once.
 
-use super::create::about_freeze;
+use super::create::{self, about_freeze};
 use crate::client::{Client, Cluster};
+use crate::command::repeat::{RepeatFlag, with_changed};
 use crate::command::volume::lookup;
 use crate::command::wait::wait_until;
 use crate::failure::Failure;
@@ -19,12 +20,14 @@ pub(super) async fn create(
     volumes: Vec<String>,
     name: String,
     wait: Option<Duration>,
+    repeat: RepeatFlag,
 ) -> Result<Report, Failure> {
     let (start, all) = (Instant::now(), volumes.join(", "));
     let request =
         CreateSnapshotGroupRequest { volumes: volumes.clone(), name: name.clone(), no_wait: wait.is_none() };
-    let CreateSnapshotGroupReply { id, mut snapshots } =
-        client.ask(Cluster::create_snapshot_group, request).await?;
+    let create = async { Ok(client.ask(Cluster::create_snapshot_group, request).await?) };
+    let (CreateSnapshotGroupReply { id, mut snapshots }, is_new) =
+        repeat.find_or_create(async || find(client, &volumes, &name).await, create).await?;
     let is_ready = |snapshots: &[Snapshot]| snapshots.iter().all(|one| one.state() == SnapshotState::Ready);
     if let Some(wait) = wait.filter(|_| !is_ready(&snapshots)) {
         snapshots = wait_until(async || match in_order(&members(client, id).await?, &volumes) {
@@ -43,10 +46,34 @@ pub(super) async fn create(
         volumes.iter().zip(&snapshots).map(|(volume, one)| about_freeze(volume, one)).collect();
     let shapes: Vec<_> =
         volumes.iter().zip(&snapshots).map(|(volume, one)| json::Snapshot::of(volume, one)).collect();
-    Ok(Report::new(
-        format!("{verb} snapshot {name} of {all} at one instant\n{freezes}"),
-        json!({ "snapshots": shapes }),
-    ))
+    let text = match is_new {
+        true => format!("{verb} snapshot {name} of {all} at one instant\n{freezes}"),
+        false => format!("snapshot {name} of {all} already exists, from one instant\n"),
+    };
+    Ok(with_changed(Report::new(text, json!({ "snapshots": shapes })), is_new))
+}
+
+/// The group with this name, if there is one. It must include all these volumes.
+async fn find(
+    client: &Client,
+    volumes: &[String],
+    name: &str,
+) -> Result<Option<CreateSnapshotGroupReply>, Failure> {
+    let Some(first) = create::find(client, &volumes[0], name).await? else { return Ok(None) };
+    let id = first.group.map(|group| group.id);
+    let members = match id {
+        Some(id) => members(client, id).await?,
+        None => Vec::new(),
+    };
+    let is_usable = |all: &Vec<Snapshot>| all.iter().all(|one| !one.hidden && !one.incomplete);
+    let found = id.zip(in_order(&members, volumes).filter(is_usable));
+    found.map(|(id, snapshots)| Some(CreateSnapshotGroupReply { id, snapshots })).ok_or_else(|| {
+        Failure::failed(format!(
+            "snapshot {name} of {} already exists, but not together with the others",
+            volumes[0]
+        ))
+        .hint("choose another name")
+    })
 }
 
 async fn members(client: &Client, group: u64) -> Result<Vec<ListedSnapshot>, Failure> {

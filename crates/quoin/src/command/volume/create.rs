@@ -1,10 +1,11 @@
 //! `quoin volume create`.
 
 use super::limit::LimitFlags;
-use super::lookup;
 use super::size::{size_text, whole_blocks};
+use super::{as_asked, lookup};
 use crate::client::{Client, Cluster};
 use crate::command::labels;
+use crate::command::repeat::{RepeatFlag, with_changed};
 use crate::command::wait::{Progress, wait_until, while_pending};
 use crate::failure::Failure;
 use crate::options::value::PoolName;
@@ -39,10 +40,23 @@ pub(crate) struct CreateArgs {
     encrypt: Option<KeyName>,
     #[command(flatten)]
     settings: SettingFlags,
+    #[command(flatten)]
+    repeat: RepeatFlag,
     /// How long to wait until its copies have been created
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     #[arg(num_args = 0..=1, default_missing_value = "30s")]
     wait: Period,
+}
+
+impl CreateArgs {
+    fn request(&self) -> Result<CreateVolumeRequest, Failure> {
+        self.settings.request(&self.name, self.size, self.encrypt.as_ref())
+    }
+
+    /// Checks that a volume that exists is as asked.
+    pub(super) fn check(&self, volume: &Volume) -> Result<(), Failure> {
+        as_asked::check(volume, &self.request()?, self.from.as_ref(), self.flatten)
+    }
 }
 
 /// The settings of a new volume.
@@ -143,7 +157,12 @@ fn origin(text: &str) -> Result<v1::SnapshotRef, &'static str> {
 
 pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
     let message = format!("creating the copies of {}", args.name);
-    let volume = Progress::spinner(client.output).during(message, create_and_wait(client, &args)).await?;
+    let (volume, is_new) =
+        Progress::spinner(client.output).during(message, create_and_wait(client, &args)).await?;
+    if !is_new {
+        let text = format!("volume {} already exists, as asked\n", volume.name);
+        return Ok(with_changed(Report::new(text, json::Volume::from(&volume)), false));
+    }
     let size = size_text(args.size.unwrap_or(Size(volume.size_bytes)), Size(volume.size_bytes));
     let copies = words::count(volume.replicas as usize, "copy", "copies");
     let from = match &args.from {
@@ -162,13 +181,15 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     if args.settings.min_copies.is_none() && volume.min_replicas == 1 {
         text.extend([RISK_OF_ONE_ALONE, "\n"]);
     }
-    Ok(Report::new(text, json::Volume::from(&volume)))
+    Ok(with_changed(Report::new(text, json::Volume::from(&volume)), true))
 }
 
-async fn create_and_wait(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
+/// Also returns whether the volume is new.
+async fn create_and_wait(client: &Client, args: &CreateArgs) -> Result<(Volume, bool), Failure> {
     let start = Instant::now();
-    create(client, args).await?;
-    until_ready(client, &args.name, start, args.wait.0).await
+    let find = async || lookup::find(client, &args.name).await?.map(|found| args.check(&found)).transpose();
+    let ((), is_new) = args.repeat.find_or_create(find, create(client, args)).await?;
+    Ok((until_ready(client, &args.name, start, args.wait.0).await?, is_new))
 }
 
 /// Waits until a new volume can be used, and warns if it lacks copies.
@@ -209,7 +230,7 @@ pub(crate) fn warn_of_missing_copies(volume: &Volume) {
 }
 
 async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
-    let mut request = args.settings.request(&args.name, args.size, args.encrypt.as_ref())?;
+    let mut request = args.request()?;
     if let Some(from) = &args.from {
         inherit_pool(client, &from.volume_name, &mut request).await?;
     }

@@ -6,7 +6,7 @@ use crate::command::confirm::{confirm, insist};
 use crate::failure::Failure;
 use crate::units::duration::human;
 use crate::units::size::Size;
-use crate::view::{Report, lineage};
+use crate::view::{Report, lineage, words};
 use clap::Args;
 use quoin_api::v1::{DeleteVolumeRequest, GetVolumeRequest, RetainVolumeRequest, Volume, VolumeState};
 use std::io::{self, IsTerminal};
@@ -130,5 +130,6 @@ fn question(volume: &Volume, args: &DeleteArgs) -> String {
         (_, false) => " and all its data",
     };
     let finality = if args.now { " for good" } else { "" };
-    format!("Delete {} ({}){what}{finality}?", volume.name, Size(volume.size_bytes))
+    let stays = words::stays_for_clones(volume).map(|text| text + "\n").unwrap_or_default();
+    format!("{stays}Delete {} ({}){what}{finality}?", volume.name, Size(volume.size_bytes))
 }

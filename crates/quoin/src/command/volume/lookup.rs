@@ -11,9 +11,17 @@ const SUGGESTED_MAX: u32 = 8;
 
 /// The volume with this name.
 pub(crate) async fn get(client: &Client, name: &str) -> Result<Volume, Failure> {
+    match find(client, name).await? {
+        Some(volume) => Ok(volume),
+        None => Err(not_found(client, name).await),
+    }
+}
+
+/// The same, if there is one.
+pub(crate) async fn find(client: &Client, name: &str) -> Result<Option<Volume>, Failure> {
     match client.ask(Cluster::get_volume, GetVolumeRequest { name: name.to_owned(), volume: None }).await {
-        Err(status) if status.code() == Code::NotFound => Err(not_found(client, name).await),
-        answer => Ok(answer?),
+        Err(status) if status.code() == Code::NotFound => Ok(None),
+        answer => Ok(Some(answer?)),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod abort_change;
 mod applied;
+mod as_asked;
 mod change;
 mod clear_reservations;
 pub(super) mod create;
@@ -12,6 +13,7 @@ pub(super) mod flatten;
 mod forget_source;
 mod former_key;
 mod hand_over;
+mod import;
 mod limit;
 mod list;
 pub(crate) mod lookup;
@@ -43,6 +45,8 @@ use clap::Subcommand;
 pub(crate) enum Command {
     /// Create an empty volume, or a clone; it takes space only as it is written
     Create(create::CreateArgs),
+    /// Copy a device, a raw file or an NBD export into a new volume, at first while it is in use
+    Import(import::ImportArgs),
     /// List all volumes, or those with certain labels
     List(list::ListArgs),
     /// Show one volume, its clients and its copies
@@ -100,6 +104,7 @@ pub(crate) fn run(args: WithClient<Command>) -> Result<(), Failure> {
 pub(super) async fn report(client: &Client, command: Command) -> Result<Report, Failure> {
     match command {
         Command::Create(args) => create::run(client, args).await,
+        Command::Import(args) => import::run(client, args).await,
         Command::List(args) => list::run(client, args).await,
         Command::Show(args) => show::run(client, args).await,
         Command::WhySlow(args) => why_slow::run(client, args).await,

@@ -12,6 +12,7 @@ use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::{ReplicaState, ResizeVolumeRequest, Volume};
 use std::collections::BTreeSet;
+use std::time::Duration;
 use tokio::time::Instant;
 
 #[derive(Debug, Args)]
@@ -29,15 +30,7 @@ pub(crate) struct ResizeArgs {
 
 pub(crate) async fn run(client: &Client, args: ResizeArgs) -> Result<Report, Failure> {
     let size = whole_blocks(args.size)?;
-    let start = Instant::now();
-    let request = ResizeVolumeRequest { name: args.name.clone(), size_bytes: size.0 };
-    lookup::ask_about(client, &args.name, Cluster::resize_volume, request).await?;
-    let volume = wait_until(async || match lookup::get(client, &args.name).await? {
-        volume if volume.size_bytes >= size.0 => Ok(Some(volume)),
-        volume if start.elapsed() >= args.wait.0 => Err(still_growing(client, &volume).await),
-        _ => Ok(None),
-    })
-    .await?;
+    let volume = grow(client, &args.name, size.0, args.wait.0).await?;
     create::warn_of_missing_copies(&volume);
     // Somebody else may have made it larger still.
     let requested = if volume.size_bytes == size.0 { args.size } else { Size(volume.size_bytes) };
@@ -47,6 +40,23 @@ pub(crate) async fn run(client: &Client, args: ResizeArgs) -> Result<Report, Fai
             &format!("its clients will see the new size when gateway {gateway} reaches the managers again\n");
     }
     Ok(Report::new(text, json::Volume::from(&volume)))
+}
+
+pub(super) async fn grow(
+    client: &Client,
+    name: &str,
+    size_bytes: u64,
+    patience: Duration,
+) -> Result<Volume, Failure> {
+    let start = Instant::now();
+    let request = ResizeVolumeRequest { name: name.to_owned(), size_bytes };
+    lookup::ask_about(client, name, Cluster::resize_volume, request).await?;
+    wait_until(async || match lookup::get(client, name).await? {
+        volume if volume.size_bytes >= size_bytes => Ok(Some(volume)),
+        volume if start.elapsed() >= patience => Err(still_growing(client, &volume).await),
+        _ => Ok(None),
+    })
+    .await
 }
 
 async fn still_growing(client: &Client, volume: &Volume) -> Failure {
