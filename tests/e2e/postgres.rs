@@ -1,11 +1,12 @@
 //! A real database across two volumes (rule N8): PostgreSQL has its data at one gateway and its log at another, and the
 //! clones of a group of snapshots must give a database that recovers, and is consistent. So must their backups in a
-//! new cluster.
+//! new cluster. A database also moves from a plain disk into a volume, and out again.
 //!
 //! The volumes are mounted through `nbdfuse` and loop devices, which needs root but no NBD driver in the kernel.
 
 use crate::PATIENCE;
 use crate::backups::{bucket::Bucket, write};
+use quoin_e2e::manual::{example, shell};
 use quoin_e2e::postgres::Postgres;
 use quoin_e2e::s3_proxy::Fate;
 use quoin_e2e::{Background, Cluster, Dev, Ran, Roles, program, run, until};
@@ -122,6 +123,65 @@ fn as_root_a_new_cluster_runs_the_database_from_its_backup_before_the_restore_ha
     Database::recover(gateways, "db", &(restored + 40..=restored + 40)).check();
 }
 
+#[test]
+fn as_root_a_running_database_is_imported_from_a_device_and_comes_out_of_one_stopped_disk() {
+    let mut dev = Dev::start(&["--size", "1MiB"]);
+    let dir = TempDir::new().unwrap();
+    let (data, plain) = (dir.path().join("data"), dir.path().join("plain"));
+    fs::File::create(&plain).unwrap().set_len(512 << 20).unwrap();
+    run(program("mkfs.ext4", &["-q", "-b", "4096"]).arg(&plain), PATIENCE).ok();
+    let mount = Mount::of_file(&plain, data.clone());
+    let device = run(program("findmnt", &["-no", "SOURCE"]).arg(&data), PATIENCE).ok().stdout;
+    // Otherwise the loop device would go with its mount.
+    let _device = fs::File::open(device.trim()).unwrap();
+    let start = || {
+        let mut server = Postgres::new(dir.path());
+        server.start(&["--shared_buffers=2MB"]);
+        server
+    };
+    let work = |server: &Postgres| {
+        run(server.client("pgbench").args(["--no-vacuum", "--client=4", "--transactions=25"]), PATIENCE).ok();
+    };
+    let check = |server: &Postgres, transactions: &str| {
+        assert_eq!(server.query("SELECT count(*) FROM pgbench_history"), transactions);
+        assert_eq!(server.query(IS_BALANCED), "t");
+        run(server.client("pg_amcheck").args(["--install-missing", "--heapallindexed"]), PATIENCE).ok();
+    };
+    let initdb = ["--data-checksums", "--wal-segsize=1", "--auth=trust", "--locale=C"];
+    run(Postgres::new(dir.path()).client("initdb").args(initdb), PATIENCE).ok();
+    let server = start();
+    run(server.client("pgbench").args(["--initialize", "--quiet"]), PATIENCE).ok();
+
+    symlink(dev.dir(), dev.beside("quoin-dev")).unwrap();
+    let (home, disk) = (dev.beside(""), dev.dir().join("data/storage-node-2"));
+    let follow = |text: &str| {
+        let script = example("docs/volumes/import-export.md", text);
+        let line =
+            script.lines().find(|line| line.contains(text)).unwrap().replace("/dev/sdc", device.trim());
+        shell(&home, &line.replace("/mnt/old-disk", disk.to_str().unwrap()), PATIENCE)
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| work(&server));
+        follow("volume import /dev/sdc").ok();
+    });
+    work(&server);
+    assert!(follow("db --final").code(1).stderr.contains("still in use"));
+    drop((server, mount));
+    follow("db --final").ok();
+
+    let mount = Mount::at(&dev.uri_of("db"), data.clone(), 0, false);
+    let server = start();
+    check(&server, "200");
+    work(&server);
+    drop((server, mount));
+    dev.quoin(&["volume", "verify", "db"]).ok();
+    dev.kill_everything();
+
+    assert!(follow("--to db.raw").ok().stdout.contains("may lack the latest writes"));
+    let _mount = Mount::of_file(&home.join("db.raw"), data);
+    check(&start(), "300");
+}
+
 /// A server on the volumes `NAME-data` and `NAME-wal`. Dropping it ends the server, and then the mounts.
 struct Database {
     server: Postgres,
@@ -212,31 +272,41 @@ impl Database {
 /// A volume with ext4, mounted until this is dropped.
 struct Mount {
     path: PathBuf,
-    _nbdfuse: Background,
+    nbdfuse: Option<Background>,
 }
 
 impl Mount {
     fn new(uri: &str, path: PathBuf, is_new: bool) -> Self {
+        Self::at(uri, path, OFFSET, is_new)
+    }
+
+    fn at(uri: &str, path: PathBuf, offset: usize, is_new: bool) -> Self {
         let image = path.with_extension("nbd").join("nbd");
-        [&path, &path.with_extension("nbd")].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
+        fs::create_dir(path.with_extension("nbd")).unwrap();
         let mut nbdfuse = Background::start(program("nbdfuse", &["--connections=1"]).arg(&image).arg(uri));
         let has_started = until("nbdfuse to start", PATIENCE, || match image.exists() {
             false if nbdfuse.is_running() => Err("its file is missing".to_owned()),
             exists => Ok(exists),
         });
         assert!(has_started, "this test needs root and /dev/fuse: {:?}", nbdfuse.finish(PATIENCE));
-        let mount = Self { path, _nbdfuse: nbdfuse };
+        let mount = Self { path, nbdfuse: Some(nbdfuse) };
         if is_new {
-            let options = format!("nodiscard,offset={OFFSET}");
+            let options = format!("nodiscard,offset={offset}");
             run(program("mkfs.ext4", &["-q", "-b", "4096", "-E", &options]).arg(&image), PATIENCE).ok();
         }
-        run(
-            program("mount", &["-o", &format!("loop,offset={OFFSET}")]).arg(&image).arg(&mount.path),
-            PATIENCE,
-        )
-        .ok();
-        fs::set_permissions(&mount.path, Permissions::from_mode(0o777)).unwrap();
-        mount
+        mount.with(&image, offset)
+    }
+
+    fn of_file(image: &Path, path: PathBuf) -> Self {
+        Self { path, nbdfuse: None }.with(image, 0)
+    }
+
+    fn with(self, image: &Path, offset: usize) -> Self {
+        fs::create_dir_all(&self.path).unwrap();
+        run(program("mount", &["-o", &format!("loop,offset={offset}")]).arg(image).arg(&self.path), PATIENCE)
+            .ok();
+        fs::set_permissions(&self.path, Permissions::from_mode(0o777)).unwrap();
+        self
     }
 }
 
@@ -245,7 +315,9 @@ impl Drop for Mount {
         let umount = |options: &[&str], path: &Path| run(program("umount", options).arg(path), PATIENCE);
         umount(&[], &self.path);
         // The loop device may let go of the file only a moment later.
-        umount(&["--lazy"], &self.path.with_extension("nbd"));
+        if self.nbdfuse.is_some() {
+            umount(&["--lazy"], &self.path.with_extension("nbd"));
+        }
     }
 }
 

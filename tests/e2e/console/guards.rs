@@ -144,8 +144,8 @@ fn thin_volumes_that_exceed_the_disks_leave_the_space_free() {
     let capacity = dev.status()["nodes"][0]["capacity_bytes"].as_u64().unwrap();
     quoin(&dev, &format!("volume create thin --size {}GiB", 2 * capacity.div_ceil(1 << 30)));
     let session = Session::begin(&dev.console_link());
-    for screen in ["", "space"] {
-        let page = until_shown(&session, screen, "If all were full");
+    for (screen, text) in [("", "Volumes can hold"), ("space", "more than the disks have for them")] {
+        let page = until_shown(&session, screen, text);
         assert!(page.contains("iB free<"), "{page}");
     }
     let status = dev.status();

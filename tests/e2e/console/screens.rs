@@ -106,7 +106,7 @@ fn volumes_are_sorted_by_load_and_backup_and_found_by_words_and_backups_by_any_n
         search("Volume, claim, backup or repository", "nothing", &[]);
         search("Volume, claim, backup or repository", words, &["pvc-7f3a@monday"]);
     }
-    browser.until_shown("claim shop/orders, the volume is renamed now");
+    browser.until_shown("claim shop/orders, the volume is now called renamed");
     browser.check("backups-renamed");
     load.stop();
 }
@@ -285,7 +285,7 @@ fn an_empty_cluster_says_so_and_what_is_stale_is_not_shown_as_healthy() {
 
 /// Adds a row above that of `vol1` while somebody uses the list of volumes.
 fn assert_an_update_keeps_what_is_in_use(dev: &Dev, browser: &Browser) {
-    browser.fill("Name, claim, namespace or gateway", "half a wo");
+    browser.fill("Name, claim, label or gateway", "half a wo");
     browser.until_shown("vol1");
     browser.script("window.chosen = document.querySelector('tbody a'); chosen.focus()");
     quoin(dev, "volume create above --size 1MiB");
@@ -322,7 +322,7 @@ fn markup_stays_text_links_outlast_updates_and_a_login_can_be_ended() {
     stays_text();
     browser.click("Volumes");
     assert_an_update_keeps_what_is_in_use(&dev, &browser);
-    browser.fill("Name, claim, namespace or gateway", MARKUP);
+    browser.fill("Name, claim, label or gateway", MARKUP);
     browser.click("Search");
     browser.until_shown("No volume matches");
     assert_eq!(browser.script("return document.querySelector('[type=search]').value"), json!(MARKUP));

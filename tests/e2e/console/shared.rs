@@ -102,7 +102,8 @@ fn people_act_under_their_own_names_and_only_as_far_as_their_role_allows() {
 
 #[test]
 fn in_a_browser_a_read_only_user_sees_every_screen_and_no_action() {
-    let roles = Roles::start();
+    let mut roles = Roles::start();
+    roles.start_gateway("gateway-1");
     command(&roles, "volume create db --size 1GiB").ok();
     command(&roles, "snapshot create db monday").ok();
     let listen = free_address();

@@ -100,6 +100,37 @@ fn a_cluster_outlives_its_first_manager_a_reboot_and_a_reinstall() {
 }
 
 #[test]
+fn one_command_replaces_the_ca_and_a_read_only_disk_gives_up_its_volume_without_it() {
+    let machines = Machines::start(3);
+    let [one, two, three] = machines.all() else { unreachable!() };
+    install(&machines);
+    assert_whole(two);
+    let old = one.read("/etc/quoin/ca.pem");
+    assert_eq!(json_of(two, "identity rotate-ca")["old_key_on"], json!([]));
+    for machine in machines.all() {
+        let new = machine.read("/etc/quoin/ca.pem");
+        assert!(
+            new != old
+                && new.matches("BEGIN PRIVATE KEY").count() == 1
+                && new == one.read("/etc/quoin/ca.pem")
+        );
+        assert_eq!(machine.sh("stat -c %U:%a /etc/quoin/ca.pem").ok().stdout, "quoin:600\n");
+    }
+    three.sh("systemctl restart quoin-cluster-manager quoin-gateway 'quoin-storage-node@*'").ok();
+    assert_whole(three);
+
+    let disks = json_of(one, "df")["disks"].clone();
+    let device = disks[0]["device"].as_str().unwrap();
+    one.sh("systemctl stop 'quoin-*'; rm -r /etc/quoin/*").ok();
+    one.sh(&format!(
+        "mount=$(findmnt -no TARGET {device}); mount -o remount,ro $mount
+         quoin disk export $(dirname $(find $mount -name README.txt)) --volume db --to db.raw
+         cmp data db.raw"
+    ))
+    .ok();
+}
+
+#[test]
 fn two_servers_and_a_witness_outlive_a_server() {
     let machines = Machines::start(3);
     let [one, two, witness] = machines.all() else { unreachable!() };

@@ -232,10 +232,10 @@ pub fn is_failing(job: &quoin_api::v1::BackupJob) -> bool {
 pub fn stays_for_clones(volume: &Volume) -> Option<String> {
     let others = volume.dependents.iter().filter(|dependent| dependent.volume != volume.name);
     let clones = Vec::from_iter(std::collections::BTreeSet::from_iter(others.map(|one| one.volume.clone())));
-    let (noun, pronoun) = if clones.len() == 1 { ("clone", "it is") } else { ("clones", "they are") };
+    let (noun, verb) = if clones.len() == 1 { ("clone", "is") } else { ("clones", "are") };
     (!clones.is_empty()).then(|| {
         format!(
-            "Its {noun} {} will keep working. The data inherited from {} stays on the disks until {pronoun} flattened or deleted.",
+            "Its {noun} {} will keep working. The data inherited from {} stays on the disks until the {noun} {verb} flattened or deleted.",
             crate::words::list(&clones),
             volume.name
         )

@@ -30,7 +30,7 @@ impl View<'_> {
                 continue;
             }
             let room_bytes = capacity::largest_volume(&loads, copies);
-            pool.room_bytes = Some(room_bytes);
+            (pool.room_bytes, pool.copies) = (Some(room_bytes), copies as u32);
             let growth = pool.growth_bytes_per_day.and_then(|bytes| u128::try_from(bytes).ok());
             let time =
                 (u128::from(room_bytes) * u128::from(pool.copies) * DAY_MS).checked_div(growth.unwrap_or(0));

@@ -108,7 +108,7 @@ fn list(
         let notes = [
             backup.is_damaged.then(|| "damaged".to_owned()),
             (!backup.claim.is_empty()).then(|| format!("claim {}", backup.claim)),
-            renamed(backup).map(|name| format!("the volume is {name} now")),
+            renamed(backup).map(|name| format!("the volume is now called {name}")),
         ];
         let title = if backup.is_damaged { Cell::state((Mood::Bad, name)) } else { Cell::new(name) };
         vec![

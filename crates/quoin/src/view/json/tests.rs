@@ -16,6 +16,7 @@ fn the_shape_of_a_volume() {
         [
             "attachment",
             "bin",
+            "claim",
             "comparison",
             "created",
             "csi_handle",
@@ -25,8 +26,10 @@ fn the_shape_of_a_volume() {
             "epoch",
             "guarded",
             "id",
+            "importing",
             "iscsi",
             "labels",
+            "last_backup",
             "limits",
             "local",
             "lost",
