@@ -177,7 +177,7 @@ fn as_root_a_running_database_is_imported_from_a_device_and_comes_out_of_one_sto
     dev.quoin(&["volume", "verify", "db"]).ok();
     dev.kill_everything();
 
-    assert!(follow("--to db.raw").ok().stdout.contains("may lack the latest writes"));
+    assert!(follow("--volume db --to").ok().stdout.contains("may lack the latest writes"));
     let _mount = Mount::of_file(&home.join("db.raw"), data);
     check(&start(), "300");
 }

@@ -133,7 +133,7 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
 }
 
 #[test]
-fn input_is_checked_before_the_confirmation_and_a_second_click_does_nothing() {
+fn input_is_checked_and_clones_are_named_before_the_confirmation() {
     let dev = Dev::start(&["--size", "64MiB"]);
     quoin(&dev, "volume create trial --from vol1");
     let browser = logged_in(&dev);
@@ -148,15 +148,20 @@ fn input_is_checked_before_the_confirmation_and_a_second_click_does_nothing() {
         assert!(!browser.until_shown(refusal).contains("quoin volume create"));
     }
     browser.check("action-refused");
-    let open_vol1 = || ["Volumes", "vol1"].map(|link| browser.click(link));
-    open_vol1();
-    browser.click("Delete");
+    for link in ["Volumes", "vol1", "Delete"] {
+        browser.click(link);
+    }
     browser.until_shown("Its clone trial will keep working");
     browser.check("action-clone-stays");
+}
 
-    open_vol1();
-    browser.click("Back up");
-    browser.click("Continue");
+#[test]
+fn a_second_click_does_not_run_an_action_again() {
+    let dev = Dev::start(&["--size", "64MiB"]);
+    let browser = logged_in(&dev);
+    for link in ["Volumes", "vol1", "Back up", "Continue"] {
+        browser.click(link);
+    }
     browser.until_shown("quoin backup create vol1");
     // A browser only sometimes sends both clicks of a quick pair.
     let twice = "const form = document.querySelector('section form');
