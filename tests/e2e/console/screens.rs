@@ -331,7 +331,8 @@ fn markup_stays_text_links_outlast_updates_and_a_login_can_be_ended() {
     browser.click("Grow");
     browser.fill("New size", MARKUP);
     browser.click("Continue");
-    browser.until_shown("<img src=x");
+    browser.until_shown("New size: write a number");
+    assert_eq!(browser.script("return document.getElementById('size').value"), json!(MARKUP));
     assert_eq!(browser.script("return document.querySelectorAll('main img, main b').length"), json!(0));
     browser.check("refused-action");
 
