@@ -5,12 +5,14 @@ use quoin_api::v1::Trust;
 use quoin_identity::{Authority, Error, write_private};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// In the data directory: what a file is being overwritten with.
 const PENDING: &str = "ca-pending.pem";
+/// The magic numbers of tmpfs and ramfs.
+const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Whether a crash may have torn a file in `ca`. The manager repairs that when it starts.
 pub fn is_ca_pending(data_dir: &Path) -> bool {
@@ -67,9 +69,23 @@ impl CaFiles {
         }
         let at = self.files.iter().position(|(_, authorities)| trust.signer == authorities[0].id());
         let at = at.ok_or_else(|| invalid("`ca` lacks the cluster's CA"))?;
+        self.check_lasting(&self.files[at].0)?;
         let both = vec![Arc::clone(&self.files[at].1[0]), Arc::new(next)];
         self.write(&self.files[at].0, &both)?;
         self.files[at].1 = both;
+        Ok(())
+    }
+
+    /// A file in memory is put there again after a reboot, with the retired CA. If the manager's state is in the same
+    /// place, both are lost together.
+    fn check_lasting(&self, path: &Path) -> Result<(), Error> {
+        let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
+        let is_in_memory =
+            rustix::fs::statfs(path).is_ok_and(|found| IN_MEMORY.contains(&(found.f_type as u32)));
+        if is_in_memory && device(path) != self.pending.parent().and_then(device) {
+            let source = io::Error::other("it is in memory, so a reboot would lose the new key");
+            return Err(Error::File { action: "write", path: path.to_owned(), source });
+        }
         Ok(())
     }
 
@@ -168,6 +184,16 @@ mod tests {
         files.add(planted, &trusting(&old, None)).unwrap();
         files.drop_retired(&trusting(&new, Some(&old)));
         assert_eq!((files.stored().unwrap(), files.authorities().len()), (vec![old.id().to_vec()], 1));
+    }
+
+    #[test]
+    fn a_file_that_a_reboot_would_lose_takes_no_ca() {
+        let (old, data_dir) = (new_ca(), tempfile::tempdir().unwrap());
+        let file = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();
+        fs::write(&file, old.to_pem()).unwrap();
+        let mut files = CaFiles::load(&[file.path().to_owned()], data_dir.path()).unwrap();
+        assert!(files.add(new_ca(), &trusting(&old, None)).is_err());
+        assert_eq!(files.stored().unwrap(), [old.id()]);
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl Identity for Services {
 
 async fn hand_authority(api: &Api, asker: &Asker, file: &[u8]) -> Result<v1::HandAuthorityReply, Status> {
     let refused = |error: RunError| {
-        let hint = "make that file writable for the manager, or add a new CA to `ca` on every manager yourself, as with the chart";
+        let hint = "give the manager a lasting file that it may write, or add a new CA to `ca` on every manager yourself";
         let hint = if matches!(error, RunError::Authority(Error::File { .. })) {
             hint
         } else {

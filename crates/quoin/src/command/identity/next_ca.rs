@@ -29,12 +29,17 @@ async fn ask(client: &Client, manager: &Manager, file: &str) -> Result<HandAutho
 /// Returns the id of the next CA, which is empty if the managers are too old to say. If nobody has given them one, it
 /// is made here, and comes with a client that it has certified.
 pub(super) async fn provide(client: &Client, all: &[Manager]) -> Result<(Vec<u8>, Option<Client>), Failure> {
+    // For a CA that they already have, it is enough to reach one of them.
+    match client.ask(Cluster::hand_authority, HandAuthorityRequest::default()).await {
+        Ok(reply) if reply.prepared.is_empty() => {}
+        Err(status) if status.code() == Code::Unimplemented => return Ok((Vec::new(), None)),
+        answer => return Ok((answer?.prepared, None)),
+    }
+    // Nothing begins unless all of them answer.
     for manager in all {
-        match ask(client, manager, "").await {
-            Ok(reply) if reply.prepared.is_empty() => {}
-            Ok(reply) => return Ok((reply.prepared, None)),
-            Err(status) if status.code() == Code::Unimplemented => return Ok((Vec::new(), None)),
-            Err(status) => return Err(refused(manager, &status)),
+        let reply = ask(client, manager, "").await.map_err(|status| refused(manager, &status))?;
+        if !reply.prepared.is_empty() {
+            return Ok((reply.prepared, None));
         }
     }
     let file = Authority::generate()?;
@@ -53,7 +58,7 @@ fn refused(manager: &Manager, status: &Status) -> Failure {
     let message = format!("cannot give a new CA to manager {} at {}: {message}", manager.id, manager.address);
     match hint.is_empty() {
         true => Failure::unavailable(message)
-            .hint("all managers must run; start or remove it, and run this again"),
+            .hint("all managers must run, in this version; start, upgrade or remove it, and run this again"),
         false => Failure::failed(message).hint(hint),
     }
 }
