@@ -85,11 +85,9 @@ fn the_readme_can_be_tried_word_for_word_even_if_the_node_is_slow_to_catch_up() 
     fs::create_dir_all(dev.beside("target/release")).unwrap();
     symlink(std::path::absolute(dev.program()).unwrap(), dev.beside("target/release/quoin")).unwrap();
     let script = example("README.md", "dev kill").replace("127.0.0.1:10809", &dev.nbd_address().to_string());
-    let ran = shell(&dev.beside(""), &script, 8 * PATIENCE).ok();
-    assert!(
-        ran.stderr.contains("have caught up") && ran.stdout.contains("passed"),
-        "{}{}",
-        ran.stderr,
-        ran.stdout
-    );
+    fs::write(dev.beside("try.sh"), script).unwrap();
+    // The drill asks before it causes faults, so it needs a terminal.
+    let on_terminal = "echo y | script --quiet --return --command 'sh -e try.sh' /dev/null";
+    let said = shell(&dev.beside(""), on_terminal, 8 * PATIENCE).ok().stdout;
+    assert!(said.contains("have caught up") && said.contains("passed"), "{said}");
 }

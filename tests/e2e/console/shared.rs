@@ -131,11 +131,11 @@ fn in_a_browser_a_read_only_user_sees_every_screen_and_no_action() {
         assert_eq!(browser.script(changes), 0, "{link}");
     }
     browser.check("viewer-activity");
-    browser.open(&format!("{url}/do?action=delete&volume=db&id=1"));
+    browser.script("location.assign('do?action=delete&volume=db&id=1')");
     browser.until_shown("Only admins can change something");
     browser.check("viewer-refused");
     command(&roles, "identity revoke read-only/viewer").ok();
-    browser.click("Volumes");
+    browser.script("location.assign('volumes')");
     browser.until_shown(&format!("quoin console login --url {url}"));
 }
 
