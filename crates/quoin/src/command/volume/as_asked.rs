@@ -6,6 +6,7 @@ use crate::units::size::Size;
 use quoin_api::pools;
 use quoin_api::v1::{self, CreateVolumeRequest, Volume};
 use quoin_cluster::rules::REPLICAS_DEFAULT;
+use quoin_types::quorum::majority;
 use std::collections::BTreeMap;
 
 /// For a repeated `volume create`.
@@ -68,7 +69,11 @@ fn differences(volume: &Volume, wanted: &CreateVolumeRequest) -> Vec<String> {
         ![0, volume.replicas].contains(&wanted.replicas),
         format!("its number of copies is {}", volume.replicas),
     );
-    let minimum = if volume.min_replicas == 0 { volume.replicas / 2 + 1 } else { volume.min_replicas };
+    let minimum = if volume.min_replicas == 0 {
+        majority(volume.replicas as usize) as u32
+    } else {
+        volume.min_replicas
+    };
     note(![0, minimum].contains(&wanted.min_replicas), format!("its minimum of copies is {minimum}"));
     let durability = volume.durability().or_default();
     let is_given = wanted.durability() != v1::Durability::Unspecified;

@@ -258,19 +258,12 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
 
 /// A clone is in the pool of its source, unless it asks for one.
 async fn inherit_pool(client: &Client, source: &str, clone: &mut CreateVolumeRequest) -> Result<(), Failure> {
-    match client
-        .ask(Cluster::get_volume, v1::GetVolumeRequest { name: source.to_owned(), volume: None })
-        .await
-    {
-        Ok(source) if source.pool() != pools::DEFAULT => {
-            let on = &mut clone.placement.get_or_insert_default().on;
-            on.entry(pools::LABEL.to_owned()).or_insert_with(|| source.pool().to_owned());
-            Ok(())
-        }
-        // The request for the clone says better what is missing.
-        Err(status) if status.code() != Code::NotFound => Err(status.into()),
-        _ => Ok(()),
+    // If there is no such source, the request for the clone says better what is missing.
+    if let Some(source) = lookup::find(client, source).await?.filter(|found| found.pool() != pools::DEFAULT) {
+        let on = &mut clone.placement.get_or_insert_default().on;
+        on.entry(pools::LABEL.to_owned()).or_insert_with(|| source.pool().to_owned());
     }
+    Ok(())
 }
 
 fn still_creating(volume: &Volume) -> Failure {
