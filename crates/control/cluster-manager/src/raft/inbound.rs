@@ -3,9 +3,13 @@
 
 use super::InboundMessage;
 use prost::Message as _;
+use quoin_api::v1::ManagerChange;
 use quoin_cluster::Proposal;
 use quoin_cluster::codec::CodecError;
-use raft::eraftpb::{ConfChange, ConfChangeV2, ConfState, EntryType, Message, MessageType};
+use raft::eraftpb::{
+    ConfChange, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, EntryType, Message,
+    MessageType,
+};
 
 /// Why a message is dropped.
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +26,7 @@ pub(crate) enum Unfit {
     Entry(CodecError),
     #[error("a raft message with entries out of order")]
     Disordered,
-    #[error("a raft message that lacks its term, or has one where none belongs")]
+    #[error("a raft message that lacks a term, or has one that cannot be right")]
     Termless,
     #[error("a raft message with impossibly large numbers")]
     Endless,
@@ -58,6 +62,9 @@ pub(crate) fn parse(bytes: &[u8], sender: u64, this: u64) -> Result<InboundMessa
     if (message.term == 0) != (kind == MessageType::MsgReadIndex) {
         return Err(Unfit::Termless);
     }
+    if !log_terms(kind, &message).all(|term| (1..=message.term).contains(&term)) {
+        return Err(Unfit::Termless);
+    }
     let indices = message.entries.iter().map(|entry| entry.index);
     if kind == MessageType::MsgAppend && !indices.eq((message.index + 1..).take(message.entries.len())) {
         return Err(Unfit::Disordered);
@@ -76,9 +83,32 @@ fn check_entry(kind: EntryType, data: &[u8]) -> Result<(), Unfit> {
     match kind {
         EntryType::EntryNormal if data.is_empty() => Ok(()),
         EntryType::EntryNormal => Proposal::decode(data).map(drop).map_err(Unfit::Entry),
-        EntryType::EntryConfChange => ConfChange::decode(data).map(drop).map_err(Unfit::Damaged),
-        EntryType::EntryConfChangeV2 => ConfChangeV2::decode(data).map(drop).map_err(Unfit::Damaged),
+        EntryType::EntryConfChange => {
+            let change = ConfChange::decode(data)?;
+            check_change([change.change_type], &change.context)
+        }
+        EntryType::EntryConfChangeV2 => {
+            let ConfChangeV2 { transition, changes, context } = ConfChangeV2::decode(data)?;
+            ConfChangeTransition::try_from(transition).map_err(|_| Unfit::UnknownType(transition))?;
+            check_change(changes.iter().map(|step| step.change_type), &context)
+        }
     }
+}
+
+fn check_change(kinds: impl IntoIterator<Item = i32>, context: &[u8]) -> Result<(), Unfit> {
+    ManagerChange::decode(context)?;
+    let unknown = kinds.into_iter().find(|kind| ConfChangeType::try_from(*kind).is_err());
+    unknown.map_or(Ok(()), |kind| Err(Unfit::UnknownType(kind)))
+}
+
+/// The terms that a message states for places in the log. raft-rs gives the term 0 to every place beyond the end of its own
+/// log, so it would take such a place for one that it has.
+fn log_terms(kind: MessageType, message: &Message) -> impl Iterator<Item = u64> {
+    let is_append = kind == MessageType::MsgAppend;
+    let before = (is_append && message.index > 0).then_some(message.log_term);
+    let snapshot = (kind == MessageType::MsgSnapshot).then(|| message.get_snapshot().get_metadata().term);
+    let entries = message.entries.iter().filter(move |_| is_append).map(|entry| entry.term);
+    before.into_iter().chain(snapshot).chain(entries)
 }
 
 fn check_numbers(message: &Message) -> Result<(), Unfit> {
@@ -142,9 +172,15 @@ mod tests {
     #[test]
     fn entries_must_be_in_order_and_readable() {
         let append = |entries: Vec<Entry>| {
-            parse(&Message { index: 4, entries, ..message(MessageType::MsgAppend) }.encode_to_vec(), 2, 1)
+            parse(
+                &Message { index: 4, log_term: 3, entries, ..message(MessageType::MsgAppend) }
+                    .encode_to_vec(),
+                2,
+                1,
+            )
         };
-        let entry = |index| Entry { index, ..Entry::default() };
+        let entry = |index| Entry { index, term: 3, ..Entry::default() };
+        assert!(matches!(append(vec![Entry { term: 0, ..entry(5) }]), Err(Unfit::Termless)));
         assert!(append(vec![entry(5), entry(6)]).is_ok());
         assert!(matches!(append(vec![entry(6)]), Err(Unfit::Disordered)));
         assert!(matches!(append(vec![entry(5), entry(7)]), Err(Unfit::Disordered)));
