@@ -37,20 +37,7 @@ impl Survivor {
     /// The directory is in use, damaged, empty, or from a later version.
     pub fn read(directory: &dyn Dir) -> Result<Self, MemberError> {
         let (mut log, identity) = Log::open(directory)?;
-        let mut state = log.read_state()?.unwrap_or_default();
-        let mut adoption = state.next_adoption();
-        // The lost managers may have committed entries that do not count as committed here. Better too many than too
-        // few.
-        for entry in log.after_snapshot() {
-            if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
-                // It was refused then, too.
-                let _ = apply_proposal(&mut state, &Proposal::decode(&entry.data)?);
-            }
-            // They may also have committed others in their place.
-            if entry.index <= log.committed() {
-                adoption = state.next_adoption();
-            }
-        }
+        let (state, adoption) = replay(&mut log, u64::MAX)?;
         if state.cluster_id().is_none() {
             return Err(StoreError::Damaged("it belongs to no cluster").into());
         }
@@ -122,4 +109,28 @@ impl Survivor {
         self.log.join(&identity, Some((metadata, &self.state)))?;
         Ok(())
     }
+}
+
+/// Applies the entries before `end`, and returns the state with the adoption that has to follow.
+///
+/// The lost managers may have committed entries that do not count as committed here, so those are applied too. But they may
+/// also have committed others in their place, and given the same ids to other copies. So this stops before the first such
+/// entry that makes a copy. If that copy exists, the adoption finds it on its disk.
+fn replay(log: &mut Log, end: u64) -> Result<(State, Adoption), MemberError> {
+    let mut state = log.read_state()?.unwrap_or_default();
+    let (mut adoption, mut doubtful) = (state.next_adoption(), None);
+    for entry in log.after_snapshot().take_while(|entry| entry.index < end) {
+        let last_replica = state.counters().replica;
+        if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
+            // It was refused then, too.
+            let _ = apply_proposal(&mut state, &Proposal::decode(&entry.data)?);
+        }
+        if entry.index <= log.committed() {
+            adoption = state.next_adoption();
+        } else if state.counters().replica != last_replica {
+            doubtful = Some(entry.index);
+            break;
+        }
+    }
+    doubtful.map_or(Ok((state, adoption)), |index| replay(log, index))
 }

@@ -98,6 +98,37 @@ fn whatever_the_lost_managers_did_to_volumes_is_adopted() {
     }
 }
 
+/// The lost managers have given the same ids to other copies.
+#[test]
+fn copies_that_only_the_survivor_has_planned_do_not_displace_real_ones() {
+    type Change = fn(&mut Fleet);
+    let changes: [Change; 2] = [
+        |fleet| move_copies(fleet, "db", "node-1", "node-4"),
+        |fleet| {
+            set_mode(fleet, 2, v1::NodeMode::Cordoned);
+            create(fleet, "new", 3, None).unwrap();
+        },
+    ];
+    for change in changes {
+        let mut fleet = with_monday(SMALL);
+        fleet.add_node();
+        rest(&mut fleet);
+        let forever = fleet.managers.now() + MINUTE * 1000;
+        fleet.managers.network.cut_until.extend([((1, 2), forever), ((1, 3), forever)]);
+        let unborn =
+            v1::CreateVolumeRequest { name: "unborn".into(), size_bytes: 64 << 30, ..Default::default() };
+        fleet.managers.request(unborn.into());
+        fleet.run(SECOND / 2);
+        fleet.managers.network.lose(1);
+        fleet.until(MINUTE, is_healthy);
+        change(&mut fleet);
+        rest(&mut fleet);
+        let before = essentials(&fleet);
+        recover(&mut fleet);
+        assert_eq!(essentials(&fleet), before);
+    }
+}
+
 #[test]
 fn a_rollback_that_is_being_filled_is_finished() {
     let mut fleet = with_monday(SMALL);
