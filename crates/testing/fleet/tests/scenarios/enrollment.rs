@@ -173,6 +173,16 @@ fn no_key_is_handed_out_while_the_ca_is_being_replaced() {
     assert_eq!(fetch(&mut fleet, &late, "b"), Ok(()));
 }
 
+/// The command of 0.5.0 names no CA, and whoever has stolen the present one can hand the managers another.
+#[test]
+fn the_managers_do_not_choose_between_two_new_cas() {
+    let mut fleet = with_authorities(3);
+    let unnamed = v1::RotateAuthorityRequest::default();
+    assert_eq!(fleet.call_as(&known(OWNER), unnamed.clone()).unwrap_err().code, "other_ca");
+    let named = v1::RotateAuthorityRequest { to: vec![2; 16], ..unnamed };
+    assert_eq!(fleet.call_as(&known(OWNER), named).unwrap().trust.unwrap().newest(), [2; 16]);
+}
+
 #[test]
 fn a_new_ca_does_not_wait_for_the_gateway_that_a_witness_never_runs() {
     let mut fleet = with_authorities(2);

@@ -23,8 +23,13 @@ fn plan(request: &v1::RotateAuthorityRequest, cx: &Context<'_>) -> Next<v1::Rota
             return Ok(Step::Answer(reply(Vec::new(), cx)));
         }
         let is_meant = |one: &&v1::Authority| one.id != id && (request.to.is_empty() || request.to == one.id);
-        let v1::Authority { id, certificate } =
-            shared.into_iter().rfind(is_meant).ok_or_else(not_everywhere)?.clone();
+        let mut meant = shared.into_iter().filter(is_meant);
+        let v1::Authority { id, certificate } = meant.next().ok_or_else(not_everywhere)?.clone();
+        // Whoever has stolen the present CA may have handed the managers one of these.
+        if meant.any(|other| other.id != id) {
+            let hint = "use the `quoin` command of the managers' version, which names the CA";
+            return Err(Refused::precondition("other_ca", "the managers have several new CAs", hint));
+        }
         return Ok(Step::propose(AddAuthority { id: id.into(), certificate: certificate.into() }));
     }
     if !request.to.is_empty() && request.to != id {
