@@ -57,6 +57,13 @@ fn a_drill_reads_a_sample_proves_the_key_and_runs_a_check_on_the_backups_data() 
     leader_has(&dev, r#"quoin_manager_backup_drill_age_seconds{volume="team/db",repository="local"}"#);
     until_cleaned_up(&dev);
 
+    // No other gateway may open the drill's volume.
+    let gateway = dev.json(&["gateway", "list"])["gateways"][0]["id"].as_str().unwrap().to_owned();
+    let is_reserved = format!(r#""$QUOIN" volume list --label quoin.io/mounted-by={gateway} | grep drill-"#);
+    let mut reserved = command(&dev, &["team/db", "--run", &is_reserved]);
+    let program = reserved.get_program().to_owned();
+    run(reserved.env("QUOIN", program), PATIENCE).ok();
+
     // Neither the caller's `DEVICE` nor the command's text gets any further.
     let mut failing =
         command(&dev, &["team/db", "--run", r#"test "${DEVICE-}" = inherited || exit 7 # password"#]);

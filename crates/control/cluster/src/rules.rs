@@ -41,7 +41,7 @@ pub const DRILL_TROUBLE_BYTES_MAX: usize = 1024;
 pub const TEMPORARY_LABEL: &str = "quoin.io/temporary";
 /// How the names of the temporary volumes begin through which snapshots and backups are mounted.
 pub const MOUNT_PREFIX: &str = "mounted-snapshot/";
-/// The label with the gateway whose identity has made such a volume, and may delete it.
+/// The label with the only gateway that may open a temporary volume. That gateway may also delete it.
 pub const MOUNTED_BY_LABEL: &str = "quoin.io/mounted-by";
 /// The label of the volumes of `quoin drill`.
 pub const DRILL_LABEL: &str = "quoin.io/drill";

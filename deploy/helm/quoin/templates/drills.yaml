@@ -57,6 +57,7 @@ spec:
                 - drill
                 - {{ include "quoin.text" (print "--policy=" $name) }}
                 - --gateway=unix:///run/quoin/nbd.sock
+                - --gateway-name=$(NODE_NAME)
                 - --manager={{ include "quoin.managers" $ }}
               {{- include "quoin.confined" $ | nindent 14 }}
               volumeMounts:

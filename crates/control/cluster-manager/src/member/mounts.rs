@@ -1,5 +1,5 @@
 //! What a gateway's identity may do so that its machine can mount snapshots and backups: make a temporary volume from one
-//! of a volume that it could attach anyway, and delete that again.
+//! of a volume that it could attach anyway, and delete that again. No other gateway may open that volume.
 
 use super::request::Request;
 use crate::refused::Refused;
@@ -73,6 +73,18 @@ pub(super) fn check(request: &Request, gateway: &str, state: &State) -> Result<(
         ));
     }
     Ok(())
+}
+
+/// A temporary volume may show the data of a guarded one, so it opens only at the gateway for which it was made.
+pub(super) fn check_opener(volume: &Volume, gateway: &GatewayId) -> Result<(), Refused> {
+    match volume.settings.labels.get(MOUNTED_BY_LABEL) {
+        Some(own) if *own != gateway.0 && volume.is_temporary() => Err(Refused::precondition(
+            "not_published",
+            format!("volume `{}` was made for gateway {own}, and not for {gateway}", volume.name),
+            "mount the snapshot or backup on this machine; if you are doing that, give --gateway-name",
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn denied(gateway: &str, what: &str) -> Refused {

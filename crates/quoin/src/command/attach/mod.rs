@@ -19,6 +19,7 @@ mod umount;
 mod unit;
 
 pub(super) use options::GatewayFlag;
+pub(super) use publication::GatewayName;
 
 use crate::failure::Failure;
 use crate::runtime::block_on;

@@ -2,6 +2,7 @@
 //! snapshot or backup is mounted through a temporary clone.
 
 use super::options::DiskArgs;
+use super::publication::GatewayName;
 use super::publication::{WAIT_DEFAULT, keep_trying};
 use super::source::BackupArgs;
 use super::temporary::{self, ManagerArgs};
@@ -45,6 +46,8 @@ pub(crate) struct MountArgs {
     pub(super) how: DiskArgs,
     #[command(flatten)]
     backup: BackupArgs,
+    #[command(flatten)]
+    gateway_name: GatewayName,
     #[command(flatten)]
     managers: ManagerArgs,
     /// The filesystem's options, if this carries out a line of `/etc/fstab`.
@@ -102,7 +105,8 @@ async fn mount_on_directory(args: &MountArgs) -> Result<Report, Failure> {
     let (client, mut how) = (args.managers.client(args.output)?, args.how.clone());
     // The filesystem is read-only in any case, but replaying its journal writes to the disk.
     how.read_only = false;
-    let clone = temporary::create(&client, volume, snapshot, &args.backup).await?;
+    let gateway = args.gateway_name.find(&client, &how.gateway.address()?).await?;
+    let clone = temporary::create(&client, (volume, snapshot), &args.backup, gateway).await?;
     let mounted = attach_and_mount(args, &clone.name, &how, &directory).await;
     if mounted.is_err() {
         // Report only the first failure. The managers delete what is left.

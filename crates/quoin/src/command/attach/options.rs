@@ -35,7 +35,7 @@ impl GatewayFlag {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DiskArgs {
     #[command(flatten)]
-    gateway: GatewayFlag,
+    pub(super) gateway: GatewayFlag,
     /// The disk to use, for example /dev/nbd0 [default: any that is free]
     #[arg(long, value_name = "/dev/nbdN")]
     device: Option<Device>,

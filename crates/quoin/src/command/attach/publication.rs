@@ -17,10 +17,35 @@ use std::time::Duration;
 pub(super) const WAIT_DEFAULT: Period = Period(Duration::from_secs(60));
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct PublicationArgs {
-    /// The name of this machine's gateway, for its publication [default: as in /etc/quoin/gateway.toml, or found by its address]
+pub(crate) struct GatewayName {
+    /// The name of the gateway, so that no other may open the volume [default: as in /etc/quoin/gateway.toml, or found by its address]
     #[arg(long, env = "QUOIN_GATEWAY_NAME", value_name = "NAME")]
     gateway_name: Option<String>,
+}
+
+impl GatewayName {
+    /// The name of the gateway at this address, if it can be found out.
+    pub(crate) async fn find(&self, client: &Client, address: &str) -> Result<Option<String>, Failure> {
+        Ok(self.among(&all_gateways(client).await?, address))
+    }
+
+    fn among(&self, gateways: &[v1::Gateway], address: &str) -> Option<String> {
+        let known = self.gateway_name.clone().or_else(|| installed_name(address));
+        let own = known.or_else(|| name_by_address(gateways, &quoin_service::host::name(), address));
+        // To the managers, an empty name means whichever gateway has the volume.
+        own.filter(|name| !name.is_empty())
+    }
+}
+
+async fn all_gateways(client: &Client) -> Result<Vec<v1::Gateway>, Failure> {
+    let request = v1::ListGatewaysRequest { with_absent: true };
+    Ok(client.ask(Cluster::list_gateways, request).await?.gateways)
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct PublicationArgs {
+    #[command(flatten)]
+    name: GatewayName,
     #[command(flatten)]
     managers: ManagerArgs,
 }
@@ -38,12 +63,8 @@ impl Publisher {
     pub(super) async fn find(args: &PublicationArgs, volume: &str, address: &str) -> Result<Self, Failure> {
         let client = args.managers.client(Output::Json)?;
         let volume = lookup::get(&client, volume).await?;
-        let request = v1::ListGatewaysRequest { with_absent: true };
-        let gateways = client.ask(Cluster::list_gateways, request).await?.gateways;
-        let known = args.gateway_name.clone().or_else(|| installed_name(address));
-        let own = known.or_else(|| name_by_address(&gateways, &quoin_service::host::name(), address));
-        // To the managers, an empty name means whichever gateway has the volume.
-        let own = own.filter(|name| !name.is_empty()).ok_or_else(|| {
+        let gateways = all_gateways(&client).await?;
+        let own = args.name.among(&gateways, address).ok_or_else(|| {
             Failure::failed(format!("cannot tell which gateway serves {address}"))
                 .hint("name it with --gateway-name; `quoin gateway list` shows the gateways")
         })?;

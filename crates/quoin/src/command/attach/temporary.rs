@@ -54,12 +54,18 @@ fn has_stem(clone: &str, stem: &str) -> bool {
     clone.rsplit_once('-').is_some_and(|(its, _)| its == stem)
 }
 
-/// Makes a clone, and returns it when it can be attached.
+/// The labels of a temporary volume that only this gateway may open.
+pub(crate) fn labels<T: FromIterator<(String, String)>>(gateway: Option<String>) -> T {
+    let reserved = gateway.map(|name| (MOUNTED_BY_LABEL.to_owned(), name));
+    reserved.into_iter().chain([(TEMPORARY_LABEL.to_owned(), "true".to_owned())]).collect()
+}
+
+/// Makes a clone for a gateway, and returns it when it can be attached.
 pub(super) async fn create(
     client: &Client,
-    volume: &str,
-    snapshot: &str,
+    (volume, snapshot): (&str, &str),
     which: &BackupArgs,
+    gateway: Option<String>,
 ) -> Result<v1::Volume, Failure> {
     // Without a name, the managers would take a new snapshot.
     if snapshot.is_empty() {
@@ -68,15 +74,14 @@ pub(super) async fn create(
     }
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| Failure::failed(format!("no random numbers: {error}")))?;
-    let mut wanted = v1::CreateVolumeRequest {
+    // A gateway's identity may only make clones for itself.
+    let own = client.managers().security().credentials().map(|own| own.principal().clone());
+    let gateway = own.filter(|own| own.role == Role::Gateway).map(|own| own.name).or(gateway);
+    let wanted = v1::CreateVolumeRequest {
         name: format!("{}-{}", stem(volume, snapshot), hex::encode(&random)),
-        labels: [(TEMPORARY_LABEL.to_owned(), "true".to_owned())].into(),
+        labels: labels(gateway),
         ..Default::default()
     };
-    // That label is what lets a gateway's identity delete it again.
-    let own = client.managers().security().credentials().map(|own| own.principal().clone());
-    let gateway = own.filter(|own| own.role == Role::Gateway);
-    wanted.labels.extend(gateway.map(|own| (MOUNTED_BY_LABEL.to_owned(), own.name)));
     let (clone, start) = (source::copy(client, (volume, snapshot), which, wanted).await?, Instant::now());
     let ready = wait_until(async || match lookup::get(client, &clone.name).await? {
         ready if ready.state() == VolumeState::Ready => Ok(Some(ready)),

@@ -82,3 +82,19 @@ fn a_guarded_volumes_snapshots_are_only_for_the_gateway_that_it_is_published_to(
     );
     fleet.call_as(&known("gateway/gateway-1"), mounting(&fleet, "db", gateway)).unwrap();
 }
+
+#[test]
+fn a_mounted_snapshot_opens_only_at_the_gateway_that_has_mounted_it() {
+    let mut fleet = with_monday(SMALL);
+    let clone = fleet.call(mounting(&fleet, "db", "gateway-1")).unwrap().name;
+    rest(&mut fleet);
+    let (own, other) = (fleet.gateways[0].attach(&clone), fleet.gateways[1].attach(&clone));
+    assert_eq!(fleet.ask(&other).unwrap_err().code, "not_published");
+    fleet.ask(&own).unwrap();
+    assert_eq!(fleet.ask(&other).unwrap_err().code, "not_published", "nor can it take the clone over");
+
+    // With a snapshot of its own, it is kept and is a volume like any other.
+    let keep = v1::CreateSnapshotRequest { volume: clone, name: "kept".to_owned(), no_wait: true };
+    fleet.call(keep).unwrap();
+    fleet.ask(&other).unwrap();
+}

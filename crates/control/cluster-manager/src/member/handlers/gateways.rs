@@ -5,6 +5,7 @@ use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
 use crate::findings::turns::Verdict;
 use crate::live::{Claim, GatewayClaimant, InUse};
+use crate::member::mounts;
 use crate::{versions, view};
 use quoin_api::v1;
 use quoin_cluster::commands::{Attach, Detach, MarkLossy, NameSuccessor, check_attachable, check_unshared};
@@ -76,6 +77,7 @@ fn claim(name: &str, instance: &[u8], gone: &[Vec<u8>], cx: &mut Context<'_>) ->
 fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
     let gateway = GatewayId(request.gateway.clone());
     let volume = wanted(request, cx.state)?;
+    mounts::check_opener(volume, &gateway)?;
     if request.redirects {
         check_unshared(volume, "it is not served over iSCSI")?;
     }

@@ -7,7 +7,7 @@ mod sample;
 use super::lookup::warn_of;
 use super::movers;
 use crate::client::{Client, Cluster};
-use crate::command::attach::GatewayFlag;
+use crate::command::attach::{GatewayFlag, GatewayName};
 use crate::command::terminal::Terminal;
 use crate::failure::Failure;
 use crate::options::policy::per_million;
@@ -51,6 +51,8 @@ pub(crate) struct DrillArgs {
     check_timeout: Period,
     #[command(flatten)]
     gateway: GatewayFlag,
+    #[command(flatten)]
+    gateway_name: GatewayName,
 }
 
 /// An empty one, as from a variable that is not set, would pass.
@@ -72,6 +74,7 @@ pub(super) async fn run(client: &Client, args: &DrillArgs) -> Result<(), Failure
     let drill = Drill {
         client,
         gateway: &gateway,
+        gateway_name: args.gateway_name.find(client, &gateway).await?,
         sample: args.sample,
         no_pin: args.no_pin,
         command,

@@ -16,7 +16,7 @@ use crate::units::size::Size;
 use quoin_api::v1;
 use quoin_attach::Probe;
 use quoin_backup::{Backup, Description, Series};
-use quoin_cluster::rules::{DRILL_TROUBLE_BYTES_MAX, TEMPORARY_LABEL};
+use quoin_cluster::rules::DRILL_TROUBLE_BYTES_MAX;
 use quoin_restore::listing::reference;
 use quoin_types::hex;
 use serde_json::{Value, json};
@@ -31,6 +31,7 @@ const NAME_CHARS_MAX: usize = 64;
 pub(super) struct Drill<'a> {
     pub(super) client: &'a Client,
     pub(super) gateway: &'a str,
+    pub(super) gateway_name: Option<String>,
     /// How many extents of a million are read.
     pub(super) sample: u32,
     pub(super) no_pin: bool,
@@ -134,7 +135,7 @@ impl Drill<'_> {
             replicas: 1,
             placement: Some(v1::Placement::default()),
             limits: Some(v1::IoLimits::default()),
-            labels: [(TEMPORARY_LABEL.to_owned(), "true".to_owned())].into(),
+            labels: temporary::labels(self.gateway_name.clone()),
             ..Default::default()
         };
         let backup = reference(&series.repository, chosen.series, &chosen.backup);
