@@ -3,6 +3,7 @@
 use super::{Copy, Disks, Found};
 use quoin_api::v1;
 use quoin_store::View;
+use quoin_types::limits::SEGMENTS_MAX;
 use quoin_types::{ReplicaId, Seq, SnapshotId, WrappedKey, quorum};
 
 /// More sources than a volume can have, so that a damaged catalog cannot lead in a circle.
@@ -17,6 +18,9 @@ pub enum Unexportable {
     /// Its wrapped key is from a later version.
     #[error("the data key of volume {0} has an unknown form")]
     UnknownKey(String),
+    /// Its catalog was forged, or comes from a faulty program.
+    #[error("the catalog gives volume {0}, or one of its snapshots, a size that no volume can have")]
+    ImpossibleSize(String),
 }
 
 /// A copy that can be read.
@@ -92,12 +96,12 @@ impl Disks {
         };
         let mut source = match snapshot {
             Some(snapshot) => {
-                plan.levels.push(snapshot_level(found, snapshot.id, snapshot.size_bytes));
+                plan.levels.push(snapshot_level(found, snapshot.id, snapshot.size_bytes)?);
                 snapshot.source
             }
             None if volume.retained => return Err(Unexportable::OnlySnapshots(volume.name.clone())),
             None => {
-                self.add_live_level(found, &mut plan);
+                self.add_live_level(found, &mut plan)?;
                 volume.source
             }
         };
@@ -120,13 +124,13 @@ impl Disks {
                 plan.missing_source = Some((why.to_owned(), next.size_bytes));
                 break;
             };
-            plan.levels.push(snapshot_level(owner, snapshot.id, next.size_bytes));
+            plan.levels.push(snapshot_level(owner, snapshot.id, next.size_bytes)?);
             source = snapshot.source;
         }
         Ok(plan)
     }
 
-    fn add_live_level(&self, found: &Found, plan: &mut Plan) {
+    fn add_live_level(&self, found: &Found, plan: &mut Plan) -> Result<(), Unexportable> {
         let volume = &found.volume;
         let name = &volume.name;
         plan.doubts.extend(volume.import.map(|_| format!("the import of {name} was not finished")));
@@ -146,8 +150,9 @@ impl Disks {
             let is_same = |copy: &&Copy| copy.is_complete() && copy.point() == best.point();
             let same = std::iter::once(best).chain(copies[1..].iter().filter(is_same));
             same.map(|copy| self.live_choice(volume, index, copy)).collect()
-        });
+        })?;
         plan.levels.push(level);
+        Ok(())
     }
 
     /// F7: after a rollback, what has not changed since its mark comes from the source.
@@ -164,7 +169,7 @@ impl Disks {
     }
 }
 
-fn snapshot_level(found: &Found, snapshot: u64, size_bytes: u64) -> Level {
+fn snapshot_level(found: &Found, snapshot: u64, size_bytes: u64) -> Result<Level, Unexportable> {
     level(found, View::Snapshot(SnapshotId(snapshot)), size_bytes, |index, copies| {
         let usable =
             copies.iter().filter(|copy| !copy.replica.mixed && copy.replica.snapshots.contains(&snapshot));
@@ -185,12 +190,16 @@ fn level(
     view: View,
     size_bytes: u64,
     mut choose: impl FnMut(u32, &[Copy]) -> Result<Vec<Choice>, String>,
-) -> Level {
+) -> Result<Level, Unexportable> {
     let segment_bytes = found.volume.segment_bytes;
+    let count = size_bytes.div_ceil(segment_bytes);
+    if count > SEGMENTS_MAX {
+        return Err(Unexportable::ImpossibleSize(found.volume.name.clone()));
+    }
     let segment = |index: u32| match found.copies.get(&index) {
         Some(copies) => choose(index, copies),
         None => Err(format!("segment {index} of {} is not on these disks", found.volume.name)),
     };
-    let segments = (0..size_bytes.div_ceil(segment_bytes) as u32).map(segment).collect();
-    Level { view, size_bytes, segment_bytes, segments }
+    let segments = (0..count as u32).map(segment).collect();
+    Ok(Level { view, size_bytes, segment_bytes, segments })
 }
