@@ -1,9 +1,9 @@
-//! Uses an edited disk: checks and dumps it, opens it, reads everything, writes, shuts it down, and opens it again.
+//! Uses an edited disk: checks, dumps and exports it, opens it, reads everything, writes, shuts it down, and opens it again.
 
 use crate::template::{History, checkpoint, open, open_from_summary, write};
 use quoin_disk::{Dir, MemDir};
-use quoin_store::{Engine, Error, ExtentOutcome, ReadOutcome, Scrub, View, check, dump};
-use quoin_types::{BLOCK_BYTES, ExtentIndex, ReplicaId, Seq};
+use quoin_store::{Engine, Error, ExtentOutcome, ReadOutcome, Scrub, StoppedDisk, View, check, dump};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq};
 use std::fmt;
 use std::sync::Arc;
 
@@ -43,6 +43,9 @@ pub(crate) fn exercise(image: &MemDir, start: Start, history: Option<&History>) 
     let mut text = Bounded(0);
     let dumped = dump(&dir, &mut text);
     assert!(text.0 < DUMP_BYTES_MAX, "the dump has no end: {dumped:?}");
+    if let Ok(stopped) = StoppedDisk::open(&dir) {
+        export(&stopped, history);
+    }
     let open = if start == Start::AllMaps { open } else { open_from_summary };
     let mut engine = match open(image) {
         Ok(engine) => engine,
@@ -82,6 +85,25 @@ pub(crate) fn exercise(image: &MemDir, start: Start, history: Option<&History>) 
     if let Ok(Some((replica, block, value))) = written {
         let data = read(&mut engine, replica, View::Live, block, 1).expect("what was just written");
         assert!(data.chunks(8).all(|word| word == value.to_le_bytes()), "the block has other content");
+    }
+}
+
+/// Reads what `quoin disk export` would.
+fn export(disk: &StoppedDisk, history: Option<&History>) {
+    let mut buffer = vec![0; EXTENT_BYTES as usize];
+    for replica in disk.replicas() {
+        for view in replica.snapshots.iter().copied().map(View::Snapshot).chain([View::Live]) {
+            let map = disk.map(replica.id, view, ExtentIndex(0)).expect("the disk has listed this view");
+            for (extent, stored) in &map.extents {
+                let intact = disk.read(stored, u16::MAX, &mut buffer);
+                let blocks = (0..16).zip(buffer.chunks(BLOCK_BYTES as usize));
+                for (block, data) in blocks.filter(|(block, _)| intact >> block & 1 == 1) {
+                    let block = u64::from(extent.first_block().0) + block;
+                    let is_known = history.is_none_or(|history| history.knows(replica.id, block, data));
+                    assert!(is_known, "the export makes up block {block} of replica {}", replica.id);
+                }
+            }
+        }
     }
 }
 

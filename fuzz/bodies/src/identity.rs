@@ -1,5 +1,7 @@
-//! What a stranger can bring to a secure cluster: tokens, certificates, grants, and the beginning of a handshake.
+//! What a stranger can bring to a secure cluster: tokens, certificates, grants, the proof of a recovery, and the beginning
+//! of a handshake.
 
+use prost::Message;
 use quoin_api::v1;
 use quoin_identity::{Authority, Credentials, IdentityFile, Key, Origin, Security, Token, Trust};
 use quoin_types::identity::{Principal, Role};
@@ -12,6 +14,7 @@ struct Valid {
     manager: Credentials,
     grant: v1::Grant,
     signed: Vec<u8>,
+    history: v1::History,
     token: Token,
 }
 
@@ -24,7 +27,10 @@ static VALID: LazyLock<Valid> = LazyLock::new(|| {
         let mut token = Token::generate()?;
         token.0.authorities = vec![authority.to_message().certificate];
         let (trust, signed) = (Trust::of(token.0.authorities.clone())?, manager.sign(&grant)?);
-        Ok::<_, quoin_identity::Error>(Valid { trust, manager, grant, signed, token })
+        let mut history =
+            v1::History { cluster_id: vec![1; 16], id: vec![2; 16], rank: 3, proof: Vec::new() };
+        history.proof = manager.prove(&history)?;
+        Ok::<_, quoin_identity::Error>(Valid { trust, manager, grant, signed, history, token })
     };
     make().expect("keys can be made")
 });
@@ -40,7 +46,7 @@ fn damaged(bytes: &[u8], input: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn credentials(input: &[u8]) {
-    let Valid { trust, manager, grant, signed, token } = &*VALID;
+    let Valid { trust, manager, grant, signed, history, token } = &*VALID;
     for text in [input, &damaged(token.to_text().as_bytes(), input)] {
         assert!(
             Token::parse(text).map_or(true, |read| read == *token || text == input),
@@ -50,6 +56,12 @@ pub(crate) fn credentials(input: &[u8]) {
     }
     for bytes in [input, &damaged(signed, input)] {
         assert!(trust.verify_grant(bytes).map_or(true, |read| read == *grant), "a forged grant counts");
+    }
+    for bytes in [input, &damaged(&history.encode_to_vec(), input)] {
+        let Ok(told) = v1::History::decode(bytes) else { continue };
+        let is_same =
+            (&told.cluster_id, &told.id, told.rank) == (&history.cluster_id, &history.id, history.rank);
+        assert!(trust.verify_history(&told).is_err() || is_same, "a forged recovery counts");
     }
     for certificate in [input.to_vec(), damaged(&manager.certificates()[0], input)] {
         let principal = trust.verify(&[certificate.into()]).map(|peer| peer.certified.principal);

@@ -10,6 +10,7 @@ mod disk;
 mod edits;
 mod encodings;
 mod exercise;
+mod export;
 mod frames;
 mod fstab;
 mod identity;
@@ -18,9 +19,11 @@ mod iscsi_session;
 mod layout;
 mod managers;
 mod messages;
+mod mountinfo;
 mod nbd;
 mod nbd_client;
 mod node_state;
+mod raft_messages;
 mod scsi;
 mod source;
 mod template;
@@ -30,7 +33,7 @@ mod texts;
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of the files in `/fuzz/fuzz_targets` and of the directories in `/fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 24] = [
+pub const TARGETS: [(&str, Body); 28] = [
     ("superblock", disk::superblock),
     ("checkpoint", disk::checkpoint),
     ("journal", disk::journal),
@@ -55,6 +58,10 @@ pub const TARGETS: [(&str, Body); 24] = [
     ("texts", texts::texts),
     ("encodings", encodings::encodings),
     ("fstab", fstab::fstab),
+    ("mountinfo", mountinfo::mountinfo),
+    ("raft_messages", raft_messages::messages),
+    ("adoption", managers::adoption),
+    ("disk_export", export::export),
 ];
 
 /// Runs one target on one input.

@@ -1,19 +1,20 @@
-//! The targets for what the cluster managers read: their log, their snapshots, and the inventories of a rebuild.
+//! The targets for what the cluster managers read: their log, their snapshots, and the inventories of a rebuild or a
+//! recovery.
 
 use crate::messages::edited;
 use crate::source::Source;
 use prost::Message;
 use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster, RosterNode};
-use quoin_cluster::rebuild::{Rebuilt, rebuild};
-use quoin_cluster::{Manager, Proposal, State};
+use quoin_cluster::rebuild::{Rebuilt, adoption, rebuild};
+use quoin_cluster::{Manager, Proposal, RequestId, State, Volume, apply};
 use quoin_types::HistoryId;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-const SEGMENT_BYTES: u64 = 1 << 20;
+pub(crate) const SEGMENT_BYTES: u64 = 1 << 20;
 
 /// Three disks. Each has a volume of two segments with a snapshot, and a clone of that. The last disk is behind.
-fn valid_inventories() -> Vec<Inventory> {
+pub(crate) fn valid_inventories() -> Vec<Inventory> {
     let node = |n: u8| RosterNode {
         id: n.into(),
         name: format!("node-{n}"),
@@ -25,6 +26,7 @@ fn valid_inventories() -> Vec<Inventory> {
         id,
         name: name.to_owned(),
         size_bytes,
+        segment_bytes: SEGMENT_BYTES,
         replicas: 3,
         fewest_voters: 3,
         ..Default::default()
@@ -64,10 +66,9 @@ fn recovered(mut state: State) -> State {
 }
 
 /// Edits of one inventory, or of its catalog, which then is the newest. The first byte also leaves out other disks.
-pub(crate) fn inventories(input: &[u8]) {
+fn edited_inventories(input: &[u8], mut all: Vec<Inventory>) -> Vec<Inventory> {
     let mut source = Source(input);
-    let Some(mode) = source.u8() else { return };
-    let mut all = valid_inventories();
+    let mode = source.u8().unwrap_or_default();
     all.drain(..usize::from(mode >> 1 & 3).min(2));
     let last = all.last_mut().expect("one is left");
     if mode & 1 == 0 {
@@ -75,6 +76,11 @@ pub(crate) fn inventories(input: &[u8]) {
     } else {
         last.catalog = last.catalog.as_ref().map(|catalog| edited("Catalog", catalog, &mut source));
     }
+    all
+}
+
+pub(crate) fn inventories(input: &[u8]) {
+    let all = edited_inventories(input, valid_inventories());
     let Ok(Rebuilt { state, volumes, .. }) = rebuild(&all, 0) else { return };
     let mut names = BTreeSet::new();
     for volume in state.volumes().values().filter(|volume| !volume.deleting) {
@@ -84,6 +90,33 @@ pub(crate) fn inventories(input: &[u8]) {
     let stored = recovered(state).encode();
     let read = State::decode(&stored).expect("a manager can start from the rebuilt state");
     assert_eq!(read.encode(), stored);
+}
+
+/// The same edits, sent by running nodes to a recovered manager. Their catalogs are newer than its state. A forged id
+/// may then belong to two volumes, so the state's invariants are not promised.
+pub(crate) fn adoption(input: &[u8]) {
+    let mut state = rebuild(&valid_inventories(), 0).expect("they are valid").state;
+    let (mut awaited, mut later) = (state.next_adoption(), valid_inventories());
+    (awaited.lost, awaited.accepts_loss) = (later.iter().map(|one| one.name.clone()).collect(), true);
+    for catalog in later.iter_mut().filter_map(|one| one.catalog.as_mut()) {
+        catalog.revision = state.revision() + 1;
+        catalog.volumes[1].name = "renamed".to_owned();
+    }
+    state = recovered(state);
+    state.await_adoption(awaited.clone());
+    let mut all = edited_inventories(input, later);
+    all.retain(adoption::is_usable);
+    let describe = |volume: &Volume| {
+        let valid = valid_inventories().remove(0).catalog.expect("each has one");
+        valid.volumes.into_iter().find(|one| one.id == volume.id.0).expect("the state was made from these")
+    };
+    let Ok(plan) = adoption::plan(&state, &awaited, &all, describe) else { return };
+    let (request, command) = (RequestId([1; 16]), plan.command.into());
+    let proposal = Proposal { request, unix_ms: 0, elapsed_ms: 0, actor: String::new(), command };
+    let logged = Proposal::decode(&proposal.encode()).expect("the other managers can read the command");
+    apply(&mut state, &logged.command).expect("the plan fits its state");
+    assert!(input.len() > 1 || state.volumes().values().any(|volume| volume.name == "renamed"));
+    State::decode(&state.encode()).expect("a manager can start from the state");
 }
 
 /// A snapshot with its volumes in the head, where edits reach them.

@@ -1,15 +1,19 @@
-//! The target for what Quoin's own NBD clients read from a server: the handshake, and the replies to a relay and to a drill.
+//! The target for what Quoin's own NBD clients read from a server: the handshake, and the replies to a relay, a drill and an
+//! import.
 
 use crate::source::Source;
 use bytes::{Buf, Bytes, BytesMut};
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{CarriedOut, ClientHandshake, ClientStep, Command, OpenError, Reads, Relay};
+use quoin_nbd::client::{Content, Malformed, ReplyPart};
 use std::time::Duration;
 
 const GREETING: &[u8] = b"NBDMAGICIHAVEOPT\0\x03";
 const OPTION_REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
 const REPLY_MAGIC: u32 = 0x6744_6698;
+const CHUNK_MAGIC: u32 = 0x668e_33ef;
 const REPLY_BYTES: usize = 16;
+const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 const ESHUTDOWN: u32 = 108;
 /// More than two strings of the longest kind, with their headers.
 const OPTION_REPLY_BYTES_MAX: usize = 9 << 10;
@@ -20,43 +24,51 @@ pub(crate) fn client(input: &[u8]) {
     let mut source = Source(input);
     let Some(mode) = source.u8() else { return };
     match mode % 4 {
-        0 => handshake(source.0, mode & 4 != 0),
-        1 => handshake(&option_replies(&mut source, mode & 4 != 0), mode & 4 != 0),
+        0 => handshake(source.0, mode),
+        1 => handshake(&option_replies(&mut source, mode), mode),
         2 => _ = relay(&mut source),
-        _ => _ = reads(&mut source),
+        _ if mode & 8 == 0 => _ = reads(&mut source),
+        _ if mode & 4 == 0 => parts(source.0),
+        _ => parts(&chunks(&mut source)),
     }
 }
 
-fn new_handshake(is_named: bool) -> ClientHandshake {
+/// Two bits of the mode say which options it sends before `NBD_OPT_GO`.
+fn new_handshake(mode: u8) -> ClientHandshake {
     let (handshake, name) =
         (ClientHandshake::new("disk"), ConnectionName { client: [1; 16], process: 2, number: 3 });
-    if is_named { handshake.named(name) } else { handshake }
+    let handshake = if mode & 4 != 0 { handshake.named(name) } else { handshake };
+    if mode & 8 != 0 { handshake.with_allocation() } else { handshake }
 }
 
 /// A greeting, and replies with correct headers to the options that the client sends.
-fn option_replies(source: &mut Source<'_>, is_named: bool) -> Vec<u8> {
-    let Ok(ClientStep::Send(sent)) = new_handshake(is_named).advance(&mut GREETING.into()) else {
+fn option_replies(source: &mut Source<'_>, mode: u8) -> Vec<u8> {
+    let mut client = new_handshake(mode);
+    let Ok(ClientStep::Send(sent)) = client.advance(&mut GREETING.into()) else {
         panic!("the greeting is refused");
     };
     let (mut stream, mut option) = (GREETING.to_vec(), (&sent[12..]).get_u32());
     while let (Some(kind), Some(data)) = (source.u8(), source.slice()) {
-        let kind = u32::from(kind & 15) | u32::from(kind >> 7) << 31;
+        let (start, kind) = (stream.len(), u32::from(kind & 15) | u32::from(kind >> 7) << 31);
         stream.extend(OPTION_REPLY_MAGIC.to_be_bytes());
         stream.extend([option, kind, data.len() as u32].into_iter().flat_map(u32::to_be_bytes));
         stream.extend(data);
-        // NBD_OPT_GO
-        option = 7;
+        match client.advance(&mut stream[start..].into()) {
+            Ok(ClientStep::Send(sent)) => option = (&sent[8..]).get_u32(),
+            Ok(ClientStep::NeedMore { .. }) => {}
+            Ok(ClientStep::Opened(_)) | Err(_) => break,
+        }
     }
     stream
 }
 
 /// The outcome does not depend on how the stream is cut.
-fn handshake(stream: &[u8], is_named: bool) {
-    assert_eq!(steps(stream, is_named, 1), steps(stream, is_named, stream.len().max(1)));
+fn handshake(stream: &[u8], mode: u8) {
+    assert_eq!(steps(stream, mode, 1), steps(stream, mode, stream.len().max(1)));
 }
 
-fn steps(stream: &[u8], is_named: bool, piece_bytes: usize) -> Vec<Result<ClientStep, OpenError>> {
-    let (mut client, mut input, mut steps) = (new_handshake(is_named), BytesMut::new(), Vec::new());
+fn steps(stream: &[u8], mode: u8, piece_bytes: usize) -> Vec<Result<ClientStep, OpenError>> {
+    let (mut client, mut input, mut steps) = (new_handshake(mode), BytesMut::new(), Vec::new());
     for piece in stream.chunks(piece_bytes) {
         input.extend_from_slice(piece);
         loop {
@@ -68,7 +80,7 @@ fn steps(stream: &[u8], is_named: bool, piece_bytes: usize) -> Vec<Result<Client
                 sent @ Ok(ClientStep::Send(_)) => steps.push(sent),
                 end => return steps.into_iter().chain([end]).collect(),
             }
-            assert!(steps.len() <= 2, "it has only two options to send");
+            assert!(steps.len() <= 2 + usize::from(mode & 8) / 4, "it has no more options to send");
         }
     }
     steps
@@ -135,5 +147,41 @@ fn reads(source: &mut Source<'_>) -> Option<()> {
         unanswered
             .remove(unanswered.iter().position(|offset| *offset == end.offset).expect("a read that waits"));
         assert_eq!(reads.in_flight(), unanswered.len());
+    }
+}
+
+/// Chunks of structured replies with correct headers.
+fn chunks(source: &mut Source<'_>) -> Vec<u8> {
+    let mut stream = Vec::new();
+    while let (Some(kind), Some(flags), Some(payload)) = (source.u8(), source.u8(), source.slice()) {
+        let kind = u16::from(kind & 7) | u16::from(kind >> 7) << 15;
+        stream.extend(CHUNK_MAGIC.to_be_bytes());
+        stream.extend([flags.into(), kind].into_iter().flat_map(u16::to_be_bytes).chain(1u64.to_be_bytes()));
+        stream.extend((payload.len() as u32).to_be_bytes().iter().chain(payload));
+    }
+    stream
+}
+
+/// Memory is limited, a chunk takes as many bytes as it has announced, and a list of extents always makes progress.
+fn parts(mut stream: &[u8]) {
+    loop {
+        let before = stream;
+        let Ok(part) = ReplyPart::read(|buffer| {
+            assert!(buffer.len() <= PAYLOAD_BYTES_MAX);
+            stream.try_copy_to_slice(buffer).map_err(|_| Malformed)
+        }) else {
+            return;
+        };
+        let data_bytes = match part.content {
+            Content::Data { len, .. } => len as usize,
+            Content::Extents(extents) if extents.is_empty() || extents.iter().any(|one| one.len == 0) => {
+                panic!("an import would ask about the same place for ever")
+            }
+            _ => 0,
+        };
+        let is_chunk = before.starts_with(&CHUNK_MAGIC.to_be_bytes());
+        let announced = if is_chunk { 4 + (&before[REPLY_BYTES..]).get_u32() as usize } else { 0 };
+        assert_eq!(before.len() - stream.len() + data_bytes, REPLY_BYTES + announced);
+        stream = stream.get(data_bytes..).unwrap_or_default();
     }
 }

@@ -5,15 +5,17 @@ use quoin_cluster::Labels;
 use quoin_cluster::labels::Selector;
 use quoin_gateway::access::{NbdRules, Rules};
 use quoin_load::PowerCut;
+use quoin_load_shell::Export;
 use quoin_restore::returning::Origin;
 use quoin_restore::{ClaimRecord, returning};
 use quoin_types::identity::Principal;
 use quoin_types::units::duration::{Period, human};
 use quoin_types::units::rate::Rate;
 use quoin_types::units::size::Size;
-use quoin_types::{KeyName, SnapshotName, WrappedKey};
+use quoin_types::{KeyName, ReleaseNumber, SnapshotName, WrappedKey, import_name};
 use std::fmt::Display;
 use std::str::FromStr;
+use std::time::Duration;
 
 pub(crate) fn texts(input: &[u8]) {
     if let Ok(key) = WrappedKey::parse(input) {
@@ -52,6 +54,13 @@ fn names(text: &str) {
     if let Some(name) = SnapshotName::parse(text) {
         assert_eq!(SnapshotName::parse(&name.to_string()), Some(name));
     }
+    if let Some(release) = ReleaseNumber::of(text) {
+        assert_eq!(ReleaseNumber::of(&release.to_string()), Some(release));
+    }
+    let (volume, pass) = import_name::split(text);
+    assert_eq!(pass.map_or(volume.to_owned(), |pass| import_name::of_pass(volume, pass)), text);
+    // This opens no connection.
+    drop(Export::from_uri(text, Duration::ZERO));
     if let Ok(list) = zones::parse(text) {
         assert_eq!(zones::parse(&list).as_ref(), Ok(&list));
         assert!(text.split(',').all(|zone| zones::contain(&list, zone.trim())) && !zones::contain(&list, ""));

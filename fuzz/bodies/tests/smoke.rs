@@ -192,6 +192,26 @@ fn fstab() {
 }
 
 #[test]
+fn mountinfo() {
+    smoke("mountinfo", 5000);
+}
+
+#[test]
+fn raft_messages() {
+    smoke("raft_messages", 150);
+}
+
+#[test]
+fn adoption() {
+    smoke("adoption", 3000);
+}
+
+#[test]
+fn disk_export() {
+    smoke("disk_export", 1000);
+}
+
+#[test]
 fn each_target_has_a_program() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz_targets");
     for (target, _) in TARGETS {

@@ -14,6 +14,8 @@ pub(super) const EXTENT_BYTES: usize = 65536;
 pub(super) const EXTENTS: usize = 3;
 /// How many contents [`repository`] passes to its `edit`.
 pub(super) const CONTENTS: usize = 10;
+/// The first so many of them are in packs.
+pub(super) const PACKS: usize = 4;
 
 fn derive(key: &[u8], info: &str) -> [u8; 32] {
     let (extracted, mut derived) =
@@ -24,6 +26,16 @@ fn derive(key: &[u8], info: &str) -> [u8; 32] {
 
 fn header(kind: u8) -> Vec<u8> {
     [&b"QUOINBAK"[..], &[kind, 0, 1, 0]].concat()
+}
+
+/// Encrypts the piece that begins at this offset of an object.
+fn seal(key: &[u8], kind: u8, name: &str, offset: usize, piece: &mut Vec<u8>) {
+    let cipher = aead::UnboundKey::new(&aead::AES_256_GCM, &derive(key, &format!("object {name}"))).unwrap();
+    let nonce = aead::Nonce::try_assume_unique_for_key(&(offset as u128).to_le_bytes()[..12]).unwrap();
+    let covered = if kind == 3 || kind == 4 { 10 } else { 12 };
+    aead::LessSafeKey::new(cipher)
+        .seal_in_place_append_tag(nonce, aead::Aad::from(&header(kind)[..covered]), piece)
+        .unwrap();
 }
 
 struct Writer<E> {
@@ -44,23 +56,23 @@ impl<E: FnMut(usize, &mut Vec<u8>)> Writer<E> {
         };
         (self.edit)(CONTENTS + self.contents, &mut piece);
         self.contents += 1;
-        let cipher =
-            aead::UnboundKey::new(&aead::AES_256_GCM, &derive(key, &format!("object {name}"))).unwrap();
-        let nonce = aead::Nonce::assume_unique_for_key([12, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-        let covered = if kind == 3 || kind == 4 { 10 } else { 12 };
-        aead::LessSafeKey::new(cipher)
-            .seal_in_place_append_tag(nonce, aead::Aad::from(&header(kind)[..covered]), &mut piece)
-            .unwrap();
+        seal(key, kind, &name, 12, &mut piece);
         self.bucket.objects.insert(name, [&header(kind)[..], &piece].concat().into());
         let hash = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &derive(&KEY, "hash")), &content);
         (piece.len() as u32, hash.as_ref()[..16].to_vec())
     }
 
-    /// Writes a pack of one piece, and returns its entry. It has no list of contents, which Quoin does not read.
-    fn pack(&mut self, kind: u8, extent: u32, content: &[u8]) -> Vec<u8> {
+    /// Writes a pack of one piece, and returns its entry.
+    fn pack(&mut self, kind: u8, level: u8, extent: u32, content: &[u8]) -> Vec<u8> {
         let (number, folder) = (self.contents as u32, if kind == 3 { "data" } else { "index" });
-        let (length, hash) =
-            self.object(&KEY, kind, format!("{folder}/{SERIES}/{JOB}-{number:08x}"), content);
+        let name = format!("{folder}/{SERIES}/{JOB}-{number:08x}");
+        let (length, hash) = self.object(&KEY, kind, name.clone(), content);
+        // One row, which is not compressed.
+        let mut list = [&[0, level][..], &extent.to_le_bytes(), &length.to_le_bytes()].concat();
+        (self.edit)(2 * CONTENTS + number as usize, &mut list);
+        let object = self.bucket.objects.get_mut(&name).unwrap();
+        seal(&KEY, kind, &name, object.len(), &mut list);
+        *object = [object, &list[..], &(list.len() as u32).to_le_bytes()].concat().into();
         let pack = [&JOB.number.to_le_bytes()[..], &JOB.random, &number.to_le_bytes()].concat();
         self.usage.extend(&pack);
         self.usage
@@ -70,17 +82,17 @@ impl<E: FnMut(usize, &mut Vec<u8>)> Writer<E> {
 }
 
 /// A repository with one backup, which is pinned and has a notice. `edit` may change each content before it is hashed, and with a number
-/// from [`CONTENTS`] on, its encoded form before it is sealed.
+/// from [`CONTENTS`] on, its encoded form before it is sealed. The packs' lists of contents come last.
 pub(super) fn repository(edit: impl FnMut(usize, &mut Vec<u8>)) -> MemoryBucket {
     let mut writer = Writer { bucket: MemoryBucket::default(), edit, contents: 0, usage: Vec::new() };
     let mut page = vec![0; 52];
     for extent in 1..EXTENTS {
-        page.extend(writer.pack(3, extent as u32, &vec![extent as u8; EXTENT_BYTES]));
+        page.extend(writer.pack(3, 0, extent as u32, &vec![extent as u8; EXTENT_BYTES]));
     }
     page.resize(256 * 52, 0);
-    let mut directory = writer.pack(4, 0, &page);
+    let mut directory = writer.pack(4, 1, 0, &page);
     directory.resize(256 * 52, 0);
-    let root = writer.pack(4, 0, &directory);
+    let root = writer.pack(4, 2, 0, &directory);
 
     let size = EXTENTS * EXTENT_BYTES;
     let data_key = hex::encode(&[&b"QKEY\x01"[..], &[8; 16], &[9; 16], b"\x01k", &[10; 72]].concat());

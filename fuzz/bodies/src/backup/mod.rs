@@ -4,7 +4,7 @@ mod layout;
 
 use crate::source::Source;
 use bytes::Bytes;
-use layout::{CONTENTS, EXTENT_BYTES, EXTENTS, JOB, KEY_FILE, PIN, SERIES};
+use layout::{CONTENTS, EXTENT_BYTES, EXTENTS, JOB, KEY_FILE, PACKS, PIN, SERIES};
 use quoin_backup::{
     self as backup, Accepted, Bucket, Changes, Description, Error, Image, JobId, Key, MemoryBucket,
 };
@@ -36,12 +36,12 @@ pub(crate) fn forged(input: &[u8]) {
             // Most edits are of contents, because a changed zstd frame rarely gets any further.
             let target = source
                 .pick(5 * CONTENTS)
-                .map(|pick| if pick < 2 * CONTENTS { pick } else { pick % CONTENTS });
+                .map(|pick| if pick < 2 * CONTENTS + PACKS { pick } else { pick % CONTENTS });
             let mut other = Vec::new();
             edit(&mut source, if target == Some(number) { &mut *content } else { &mut other });
         }
     });
-    let is_read = exercise(bucket, false).is_ok();
+    let is_read = exercise(bucket, false) == Ok(true);
     assert!(is_read || !input.is_empty(), "the documented format is not understood");
 }
 
@@ -113,8 +113,9 @@ fn answer(call: SourceCall) {
     }
 }
 
-/// Runs every operation. Unless the repository is genuine, its data may be anything.
-fn exercise(mut store: MemoryBucket, is_genuine: bool) -> Result<(), Error> {
+/// Runs every operation, and returns whether reading back has found no damage. Unless the repository is genuine, its data
+/// may be anything.
+fn exercise(mut store: MemoryBucket, is_genuine: bool) -> Result<bool, Error> {
     let ((bucket, mut calls), (source, mut questions)) = (Bucket::new(), backup::Source::new());
     let mut task = Task::new(async {
         let repository = Repository::open(bucket, &Key::new(KEY_FILE)).await?;
@@ -128,6 +129,9 @@ fn exercise(mut store: MemoryBucket, is_genuine: bool) -> Result<(), Error> {
         let findings = backup::check(&repository, SERIES, JOB, Sample::ALL, drop).await;
         let is_sound = findings.as_ref().is_ok_and(backup::Findings::is_sound);
         assert!(!is_sound || was_read.is_ok(), "the check has missed: {was_read:?}");
+        let read_back = backup::read_back(&repository, SERIES, Some(Accepted(JOB)), "", true).await;
+        let is_verified = read_back.is_ok_and(|part| part.damage.is_none());
+        assert!(!is_verified || !is_genuine || was_read.is_ok(), "reading back has missed: {was_read:?}");
 
         let order = |number| Order { series: SERIES, job: JobId { number, ..JOB }, accepted: None };
         backup::edit(&repository, order(6), |draft| {
@@ -159,7 +163,7 @@ fn exercise(mut store: MemoryBucket, is_genuine: bool) -> Result<(), Error> {
             .and(was_read)
             .and(next_read)
             .and(collected.map(drop))?;
-        findings?.problems.pop().map_or(Ok(()), Err)
+        findings?.problems.pop().map_or(Ok(is_verified), Err)
     });
     loop {
         if let Some(result) = task.poll() {
