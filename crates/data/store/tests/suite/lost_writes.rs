@@ -9,10 +9,15 @@ use std::sync::Arc;
 #[test]
 fn zeroed_data_stays_away_after_a_write_to_its_map_was_lost() {
     for is_reported in [true, false] {
-        let (memory, dir, mut engine) = faulty_disk();
-        write_each(&mut engine, 0..8, 5);
+        let memory = MemDir::new();
+        format(&memory, 64);
+        let dir = FaultyDir::new(memory.clone());
+        let (mut engine, _) = try_open(Arc::new(dir.clone()), 1).unwrap();
+        engine.create_replica(ONE, 32 * EXTENT, bytes::Bytes::new()).unwrap();
+        write_each(&mut engine, 0..32, 5);
         checkpoint(&mut engine);
-        engine.zero(ONE, Seq(9), 0, 4 * EXTENT).unwrap();
+        // Fewer entries would be deferred, and not be written to the map at all.
+        engine.zero(ONE, Seq(33), 0, 16 * EXTENT).unwrap();
         sync(&mut engine);
         if is_reported {
             dir.inject(fault(Operation::Sync, "map", Effect::InputOutput));
@@ -23,7 +28,7 @@ fn zeroed_data_stays_away_after_a_write_to_its_map_was_lost() {
         let (image, engine) = restart(&memory);
         engine.shutdown().unwrap();
         let mut engine = open(&image.crash(1));
-        assert_eq!([3, 4].map(|extent| read(&mut engine, ONE, extent * 16, 1)), [[0], [5]]);
+        assert_eq!([15, 16].map(|extent| read(&mut engine, ONE, extent * 16, 1)), [[0], [5]]);
     }
 }
 
