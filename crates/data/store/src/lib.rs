@@ -11,7 +11,7 @@
 //! those to the `survey`. `offline` reads a disk without changing it, and `format` has the bytes, which
 //! `docs/internals/disk-format.md` describes, too.
 //!
-//! The rules E1–E10 of `docs/internals/replication.md` are cited at the fields and the code that keep them.
+//! The rules E1–E11 of `docs/internals/replication-disk.md` are cited at the fields and the code that keep them.
 
 mod apply;
 mod bitmap;

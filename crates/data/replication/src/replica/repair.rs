@@ -2,7 +2,7 @@
 //!
 //! Unlike in a resync, the replica stays complete all the time. So the extent must be stored exactly as it is at the
 //! replica's own position: not older, and not newer, because a takeover might undo newer writes.
-//! `docs/internals/replication.md` has the full argument.
+//! `docs/internals/replication-disk.md` has the full argument.
 
 use super::resync::{PullError, PulledExtent, data_matches};
 use quoin_types::extent::ExtentInfo;
