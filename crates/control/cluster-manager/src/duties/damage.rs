@@ -46,16 +46,16 @@ impl Duty for Damage {
             // A single copy has nothing to be repaired from.
             let volume = state.volumes().get(&id).filter(|volume| volume.settings.replicas > 1)?;
             // Without an attachment, the attempt has not begun.
-            let stands_still = |fewest| extents >= fewest && volume.attachment.is_some();
+            let stands_still = |last| extents >= last && volume.attachment.is_some();
             let stage = match self.volumes.get(&id).copied() {
                 Some(pause @ Stage::Pause { until }) if now < until && !has_node_returned => pause,
-                Some(attempt @ Stage::Attempt { fewest, until }) if stands_still(fewest) && now < until => {
-                    attempt
+                Some(Stage::Attempt { last, until }) if stands_still(last) && now < until => {
+                    Stage::Attempt { last: extents, until }
                 }
-                Some(Stage::Attempt { fewest, .. }) if stands_still(fewest) => {
+                Some(Stage::Attempt { last, .. }) if stands_still(last) => {
                     Stage::Pause { until: now.after(live.interval() * PAUSE) }
                 }
-                _ => Stage::Attempt { fewest: extents, until: now.after(live.interval() * ATTEMPT) },
+                _ => Stage::Attempt { last: extents, until: now.after(live.interval() * ATTEMPT) },
             };
             Some((id, stage))
         };

@@ -14,9 +14,9 @@ pub(crate) struct Damage {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stage {
-    /// The fewest damaged extents so far in this attempt, and when it ends unless that number falls.
+    /// The last number of damaged extents, and when the attempt ends unless that falls. A scrub may raise it meanwhile.
     Attempt {
-        fewest: u64,
+        last: u64,
         until: ClusterTime,
     },
     Pause {

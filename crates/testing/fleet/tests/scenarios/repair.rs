@@ -140,3 +140,18 @@ fn a_silent_gateway_loses_a_volume_only_if_it_is_dead_and_holds_up_a_repair() {
     fleet.gateways[0].life = Life::Dead;
     fleet.until(2 * MINUTE, |fleet| copies_on(fleet, node) == 0 && attached(fleet) == 16 - held_up);
 }
+
+/// A scrub can find damage faster than it is repaired.
+#[test]
+fn a_steward_stays_while_it_repairs_damage_that_was_found_after_it_came() {
+    let mut fleet = start(Layout { nodes: 3, gateways: 1, volumes: 1, attached: 0, ..USUAL });
+    let has_steward = |fleet: &Fleet| fleet.state().volumes().values().all(|one| one.attachment.is_some());
+    fleet.nodes[0].damaged.insert(1, 5);
+    fleet.until(MINUTE, has_steward);
+    for extents in (20..80).rev() {
+        fleet.nodes[0].damaged.insert(1, extents);
+        fleet.run(SECOND);
+        assert!(has_steward(&fleet), "it has left with {extents} extents to repair");
+    }
+    fleet.until(MINUTE, |fleet| !has_steward(fleet));
+}
