@@ -20,7 +20,7 @@ cp "$target/CACHEDIR.TAG" "$system/build"
 # The symbols that the program needs come from the C headers, so optimizing would only cost time.
 package() {
     chroot "$system" env --ignore-environment --chdir=/src PATH=/rust/bin:/usr/bin CARGO_HOME=/cargo CARGO_NET_OFFLINE=true \
-        CARGO_TARGET_DIR=/build CARGO_PROFILE_RELEASE_OPT_LEVEL=0 cargo xtask package
+        CARGO_TARGET_DIR=/build CARGO_PROFILE_DIST_OPT_LEVEL=0 CARGO_PROFILE_DIST_LTO=off cargo xtask package
 }
 cd "$system"
 package
