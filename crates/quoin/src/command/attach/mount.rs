@@ -2,8 +2,7 @@
 //! snapshot or backup is mounted through a temporary clone.
 
 use super::options::DiskArgs;
-use super::publication::GatewayName;
-use super::publication::{WAIT_DEFAULT, keep_trying};
+use super::publication::{GatewayName, WAIT_DEFAULT, keep_trying};
 use super::source::BackupArgs;
 use super::temporary::{self, ManagerArgs};
 use super::{background, devices, error, permanent};
